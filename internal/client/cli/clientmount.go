@@ -227,7 +227,9 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 		}
 		readOnly := req.ReadOnly || strings.Contains(req.Name, "@")
 		if name, _ := fuse.Found(req.Dir, time.Second); name != "" {
-			flags, readOnly = fuse.Flags(req.Dir) // which mount -o remount may have changed
+			reexport := flags & fuse.ReexportFlags // The kernel does not list these.
+			flags, readOnly = fuse.Flags(req.Dir)  // which mount -o remount may have changed
+			flags |= reexport
 		} else if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
 			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
 		}

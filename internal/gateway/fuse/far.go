@@ -253,7 +253,7 @@ func (r *relay) ask(p []byte) {
 	case !r.sent.add(p):
 		r.reply(p, unix.ENOTCONN, nil)
 	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
-		_ = r.send(append(withPageSize(p), controlMessage{Kind: kindHello, Leases: true}.request()...))
+		_ = r.send(append(withReexportFlags(withPageSize(p), r.m.flags), controlMessage{Kind: kindHello, Leases: true}.request()...))
 	default:
 		r.trips.begin(p)
 		r.fresh.asked(p)

@@ -42,16 +42,16 @@ func IsExclusive(words string) bool {
 func ParseFlags(words string) (uintptr, error) {
 	all := uintptr(defaultFlags)
 	for word := range strings.SplitSeq(words, ",") {
-		if word != "" && word != OptionExclusive && setFlags[word]|clearFlags[word] == 0 {
+		if word != "" && word != OptionExclusive && setFlags[word]|clearFlags[word]|reexportOptions[word] == 0 {
 			known := slices.AppendSeq(slices.Collect(maps.Keys(setFlags)), maps.Keys(clearFlags))
-			known = append(known, OptionExclusive)
+			known = append(slices.AppendSeq(known, maps.Keys(reexportOptions)), OptionExclusive)
 			slices.Sort(known)
 			return defaultFlags, fmt.Errorf("option %q is not known; want %s: %w", word, strings.Join(known, ", "), atoll.ErrInvalid)
 		}
 		if clearFlags[word] != 0 && os.Getuid() != 0 {
 			return defaultFlags, fmt.Errorf("option %q needs a mount that root serves: %w", word, atoll.ErrDenied)
 		}
-		all = all&^clearFlags[word] | setFlags[word]
+		all = all&^clearFlags[word] | setFlags[word] | reexportOptions[word]
 	}
 	return all, nil
 }

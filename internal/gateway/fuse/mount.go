@@ -102,6 +102,7 @@ type Mount struct {
 	hangUp  func() // of a far one that is not root's: it answers with errors from then on
 
 	replicas *Replicas // This is nil unless a relay may read from replicas.
+	flags    uintptr   // The mount began with these Options.Flags.
 
 	done     chan struct{} // see Done
 	lost     chan struct{} // see Lost
@@ -122,7 +123,7 @@ type Mount struct {
 
 func newMount(dir string, dev *device, o Options) *Mount {
 	return &Mount{
-		dir: dir, dev: dev, fence: o.fence, replicas: o.Replicas, log: o.Log, checkpointed: make(chan struct{}),
+		dir: dir, dev: dev, fence: o.fence, replicas: o.Replicas, flags: o.Flags, log: o.Log, checkpointed: make(chan struct{}),
 		done: make(chan struct{}), lost: make(chan struct{}), pausing: make(chan struct{}), released: make(chan struct{}),
 	}
 }
@@ -141,7 +142,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	s, err := newResponder(f, o, m.link(), nil)
 	var answer []byte
 	if err == nil {
-		answer, err = s.negotiate(m.dev.next(make([]byte, maxMessage)))
+		answer, err = s.negotiate(withReexportFlags(m.dev.next(make([]byte, maxMessage)), o.Flags))
 		if err != nil {
 			s.end()
 		}
@@ -406,7 +407,7 @@ func Remount(dir string, flags uintptr, readOnly bool) error {
 	if readOnly {
 		flags |= unix.MS_RDONLY
 	}
-	err := unix.Mount("none", dir, "", unix.MS_REMOUNT|flags, "")
+	err := unix.Mount("none", dir, "", unix.MS_REMOUNT|flags&^ReexportFlags, "")
 	switch {
 	case errors.Is(err, unix.EBUSY):
 		return fmt.Errorf("remount %s to read only: files are open to write: %w", dir, atoll.ErrBusy)
@@ -676,6 +677,8 @@ type raw struct {
 	pages      *pageCache // pages is nil with the lease, and where nothing can change.
 	pageSize   int        // The kernel's pages have this many bytes.
 	directMaps bool       // The kernel can map files that bypass its cache.
+
+	nfsExport bool // The mount has FlagNFSExport.
 
 	maxLocks int // of the present and of each open version; 0 for no bound
 

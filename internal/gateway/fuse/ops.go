@@ -38,7 +38,7 @@ func fill(a *fs.Attr, out *gofuse.Attr) {
 }
 
 func (r *raw) entry(a *fs.Attr, out *gofuse.EntryOut) {
-	out.NodeId, out.Generation = a.Ino|r.base, 1
+	out.NodeId, out.Generation = a.Ino|r.base, r.generation(a)
 	timeout := r.cacheTimeout()
 	out.SetEntryTimeout(timeout)
 	out.SetAttrTimeout(timeout)

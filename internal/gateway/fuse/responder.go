@@ -208,6 +208,7 @@ func (s *responder) negotiate(init []byte) ([]byte, error) {
 		return nil, fmt.Errorf("the kernel's version of FUSE is too old: %w", atoll.ErrUnsupported)
 	}
 	s.init, s.raw.pageSize = slices.Clone(init), pageSizeOf(init)
+	s.raw.applyReexportFlags(init)
 	s.raw.directMaps = s.raw.directMaps && offers(init, gofuse.CAP_DIRECT_IO_ALLOW_MMAP)
 	s.raw.server.capabilities = binary.NativeEndian.Uint32(init[requestHeader+12:])
 	return out[:n], nil
@@ -316,6 +317,9 @@ func (s *responder) execute(p, head, data []byte) (int, gofuse.Status) {
 			written = uint64(binary.NativeEndian.Uint32(head[replyHeader:]))
 		}
 		err = s.raw.c.For(requestID(p)&^resentBit).MarkDone(s.raw.node(changedNode(p)), written)
+	}
+	if err == nil {
+		err = s.raw.commitForNFS(p)
 	}
 	if err != nil {
 		return 0, gofuse.EIO // The outcome of the change is unknown.

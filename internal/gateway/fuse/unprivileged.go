@@ -61,7 +61,7 @@ func mountDevice(dir string, o Options, maxRead int) (int, error) {
 	if err != nil {
 		return 0, cmp.Or(host.ExplainFUSE(host.FUSEDevice), err)
 	}
-	flags := o.Flags
+	flags := o.Flags &^ ReexportFlags
 	if o.ReadOnly {
 		flags |= unix.MS_RDONLY
 	}

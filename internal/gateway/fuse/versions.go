@@ -24,6 +24,8 @@ type Versions struct {
 	List func() []string
 	// Find returns the number of the version that a name means now. It is to be quick.
 	Find func(name string) (uint64, error)
+	// Times returns when each version was taken, by its number. It may be nil.
+	Times func() map[uint64]time.Time
 	// Open opens a version; leave tells that it is not needed any more.
 	Open func(ctx context.Context, number uint64) (f *fs.FS, leave func(), err error)
 }
@@ -150,6 +152,7 @@ func (r *raw) use(s *slot) (*raw, error) {
 		s.leave, s.raw = leave, &raw{
 			RawFileSystem: r.RawFileSystem, server: r.server, f: f, c: f.Attach(fs.ClientOptions{MaxLocks: r.maxLocks}), root: r.root,
 			base: s.no << slotShift, slot: s, asks: r.asks, notices: r.notices, life: r.life, waits: r.waits, pageSize: r.pageSize,
+			nfsExport: r.nfsExport,
 		}
 	}
 	p.open = append(slices.DeleteFunc(p.open, func(o *slot) bool { return o == s }), s)

@@ -310,6 +310,13 @@ func (f *Mounts) versions(name string, o *mediaset.Handle) *fuse.Versions {
 			x, err := st.Resolve(spec)
 			return x.Number, err
 		},
+		Times: func() map[uint64]time.Time {
+			times := map[uint64]time.Time{}
+			for _, x := range naming.Visible(o.State()) {
+				times[x.Number] = x.Time
+			}
+			return times
+		},
 		Open: func(ctx context.Context, number uint64) (*fs.FS, func(), error) {
 			stay, _, err := f.open(ctx, fmt.Sprint(name, "@", number), route.OnlyHere)
 			if err != nil {
@@ -633,6 +640,10 @@ func (f *Mounts) remount(r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
 	case was && !is: // The kernel does not list the option, so mount(8) does not repeat it.
 		wanted.Flags += "," + fuse.OptionExclusive
 	}
+	if wanted.flags()&^old.flags()&fuse.ReexportFlags != 0 {
+		return nil, api.WithHint(fmt.Errorf("remount %s: only a new mount can get nfs_export or gmt_versions: %w", r.Dir, atoll.ErrInvalid), "atoll umount "+r.Dir)
+	}
+	wanted.Flags = fuse.WithReexportOptions(wanted.Flags, old.flags()&^wanted.flags())
 	now, err := f.want(m, wanted)
 	if err == nil && m.isPaused() {
 		err = api.WithHint(fmt.Errorf("remount %s: it is paused: %w", r.Dir, atoll.ErrBusy), "retry when its file system is open again")

@@ -1,0 +1,142 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/volume"
+)
+
+func handleOf(t *testing.T, path string) unix.FileHandle {
+	t.Helper()
+	h, _, err := unix.NameToHandleAt(unix.AT_FDCWD, path, 0)
+	no(t, err)
+	return h
+}
+
+// openHandle returns the error of opening a handle on a mount.
+func openHandle(t *testing.T, m *Mount, h unix.FileHandle) error {
+	t.Helper()
+	dir, err := unix.Open(m.Dir(), unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	no(t, err)
+	defer unix.Close(dir)
+	fd, err := unix.OpenByHandleAt(dir, h, unix.O_RDONLY|unix.O_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	return unix.Close(fd)
+}
+
+// A handle stays the same through pauses, whoever serves the mount then, and works on another mount.
+func TestExportedHandleIsStable(t *testing.T) {
+	p := newPrimary(t)
+	m := p.mount(true, Options{Flags: FlagNFSExport})
+	no(t, os.WriteFile(m.Dir()+"/a", nil, 0o644))
+	h := handleOf(t, m.Dir()+"/a")
+	m.o = Options{} // Only the ticket tells the next primary.
+	for _, remote := range []bool{false, true} {
+		m.pause()
+		p.restart()
+		no(t, m.resume(remote))
+		no(t, os.Link(m.Dir()+"/a", m.Dir()+"/b"))
+		if now := handleOf(t, m.Dir()+"/b"); !slices.Equal(now.Bytes(), h.Bytes()) {
+			t.Fatalf("the handle %x has become %x", h.Bytes(), now.Bytes())
+		}
+		no(t, os.Remove(m.Dir()+"/b"))
+	}
+	no(t, openHandle(t, p.mount(false, Options{Flags: FlagNFSExport}).Mount, h))
+}
+
+// A file system that goes on from an earlier state hands out inode numbers again.
+func TestExportedHandleNamesNoOtherFile(t *testing.T) {
+	p := newPrimary(t)
+	var empty uint64
+	no(t, p.f.Freeze(t.Context(), func(ctx context.Context) error {
+		made, err := p.v.Backup(ctx, volume.BackupOptions{})
+		empty = made.Number
+		return err
+	}))
+	create := func() (*moving, uint64) {
+		m := p.mount(false, Options{Flags: FlagNFSExport})
+		no(t, os.WriteFile(m.Dir()+"/a", nil, 0o644))
+		var st unix.Stat_t
+		no(t, unix.Stat(m.Dir()+"/a", &st))
+		return m, st.Ino
+	}
+	m, first := create()
+	h := handleOf(t, m.Dir()+"/a")
+	no(t, m.Unmount(false))
+	no(t, p.f.Close(t.Context()))
+	p.v.Clone(empty)
+	p.open()
+	m, second := create()
+	if err := openHandle(t, m.Mount, h); first != second || !errors.Is(err, unix.ESTALE) {
+		t.Fatalf("inodes %d and %d: the old handle gives %v; want the same number, and ESTALE", first, second, err)
+	}
+}
+
+// Two mounts give their first slot to different versions.
+func TestExportedHandleNamesNoOtherVersion(t *testing.T) {
+	h := newHistory(t)
+	h.backup("one", "1")
+	h.backup("two", "2")
+	mount := func() *Mount {
+		m, err := New(h.raw.f, t.TempDir(), Options{Flags: FlagNFSExport, Versions: &Versions{List: h.list, Find: h.find, Open: h.open}})
+		no(t, err)
+		t.Cleanup(func() { no(t, m.Unmount(false)) })
+		return m
+	}
+	a, b := mount(), mount()
+	one := handleOf(t, a.Dir()+"/.versions/one/d/a")
+	handleOf(t, b.Dir()+"/.versions/two/d/a")
+	no(t, openHandle(t, a, one))
+	if err := openHandle(t, b, one); !errors.Is(err, unix.ESTALE) {
+		t.Fatalf("the handle of another version gives %v, want ESTALE", err)
+	}
+}
+
+func TestExportedChangesAreDurable(t *testing.T) {
+	for name, change := range map[string]func(dir string) error{
+		"name":      func(dir string) error { return os.Mkdir(dir+"/d", 0o711) },
+		"attribute": func(dir string) error { return errors.Join(os.Mkdir(dir+"/d", 0o700), os.Chmod(dir+"/d", 0o711)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPrimary(t)
+			m := p.mount(true, Options{Flags: FlagNFSExport})
+			no(t, change(m.Dir()))
+			p.v.Crash(p.f.Abort)
+			no(t, m.Abort())
+			p.open()
+			c := p.f.Attach(fs.ClientOptions{})
+			defer c.Close()
+			if a, err := c.Lookup(fs.Root, "d"); err != nil || a.Mode&0o777 != 0o711 {
+				t.Fatalf("after a crash, the directory has the mode %o: %v", a.Mode, err)
+			}
+		})
+	}
+}
+
+func TestVersionsNamedByTime(t *testing.T) {
+	noon := time.Date(2026, 12, 28, 13, 0, 0, 0, time.FixedZone("", 3600))
+	list, find := namedByTime(Versions{
+		Times: func() map[uint64]time.Time {
+			return map[uint64]time.Time{1: noon, 2: noon.Add(time.Millisecond), 3: noon.Add(time.Second)}
+		},
+		Find: func(string) (uint64, error) { return 7, nil },
+	})
+	if got := list(); !slices.Equal(got, []string{"@GMT-2026.12.28-12.00.00", "@GMT-2026.12.28-12.00.01"}) {
+		t.Errorf("the names are %q", got)
+	}
+	for name, want := range map[string]uint64{"@GMT-2026.12.28-12.00.00": 2, "@GMT-2026.12.28-12.00.01": 3, "monday": 7} {
+		if got, err := find(name); got != want || err != nil {
+			t.Errorf("%s means version %d, %v; want %d", name, got, err, want)
+		}
+	}
+}
