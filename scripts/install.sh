@@ -39,6 +39,10 @@ sed "s|=/usr/bin/atoll |=$prefix/bin/atoll |" "$repo/deploy/systemd/atoll.servic
 install -D -m 644 -t "$share/atoll" "$repo/deploy/packaging/atoll.toml"
 install -D -m 644 -t "$share/atoll/prometheus" "$repo"/deploy/prometheus/*
 install -D -m 644 -t "$share/atoll/grafana" "$repo"/deploy/grafana/*
+install -D -m 644 -t "$share/atoll/shares" "$repo"/deploy/shares/*.{sh,conf}
+for unit in "$repo"/deploy/shares/*.service; do
+  sed "s| /usr/share/| $prefix/share/|" "$unit" >"$root/lib/systemd/system/${unit##*/}"
+done
 install -D -m 644 "$repo/LICENSE" "$share/doc/atoll/copyright"
 
 # A restart must use the new unit. It also decides what outlives the server that stops.

@@ -7,6 +7,7 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis litmus cadaver)
+want+=(systemd nfs-ganesha nfs-ganesha-vfs libnfs-utils samba samba-vfs-modules smbclient tgt qemu-block-extra keepalived)
 [ -z "${ATOLL_LONG:-}" ] || want+=(radosgw ceph-mds ceph-fuse)
 
 # from_conda installs a version of a program that Debian lacks, into the user's cache.
@@ -58,6 +59,20 @@ if [ "$(id -u)" -ne 0 ]; then
   exit 0
 fi
 echo "installing: ${left[*]}"
+# Debian starts these servers on every address, now and at each boot. The tests run their own, in namespaces.
+mask() { # package, units
+  dpkg-query -W -f='${Status}\n' "$1" 2>/dev/null | grep -q ' installed$' && return
+  mkdir -p /etc/systemd/system
+  for unit in "${@:2}"; do [ -e "/etc/systemd/system/$unit" ] || ln -sv /dev/null "/etc/systemd/system/$unit"; done
+}
+for p in "${left[@]}"; do
+  case $p in
+  nfs-ganesha) mask "$p" nfs-ganesha.service nfs-ganesha-lock.service && mask rpcbind rpcbind.service rpcbind.socket ;;
+  samba) mask "$p" smbd.service nmbd.service samba-ad-dc.service ;;
+  samba-testsuite) mask winbind winbind.service ;;
+  tgt) mask "$p" tgt.service ;;
+  esac
+done
 export DEBIAN_FRONTEND=noninteractive
 apt=(timeout 600 apt-get -qq -o DPkg::Lock::Timeout=120 -o Acquire::Retries=3 -o Acquire::http::Timeout=30)
 # A machine with an empty /boot does not start this kernel, and the tests' guests bring their own initramfs.

@@ -24,6 +24,7 @@ contents:
   - {src: ../bin/atoll, dst: /usr/sbin/mount.atoll, type: symlink}
   - {src: ../bin/atoll, dst: /usr/sbin/mount.fuse.atoll, type: symlink}
   - {src: usr/lib/systemd/system/atoll.service, dst: /usr/lib/systemd/system/atoll.service}
+  - {src: usr/lib/systemd/system/atoll-*@.service, dst: /usr/lib/systemd/system/}
   - {dst: /etc/atoll, type: dir}
   - {src: usr/share/atoll, dst: /usr/share/atoll, type: tree}
   - {src: usr/share/doc/atoll, dst: /usr/share/doc/atoll, type: tree}

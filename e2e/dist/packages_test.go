@@ -12,6 +12,7 @@ import (
 // mount helpers and zsh's completion, whose places differ.
 var installed = []string{
 	"bin/atoll", "lib/systemd/system/atoll.service", "share/atoll/atoll.toml", "share/atoll/prometheus/alerts.yml",
+	"lib/systemd/system/atoll-nfs@.service", "share/atoll/shares/share.sh",
 	"share/man/man1/atoll.1", "share/man/man1/atoll-volume-create.1", "share/doc/atoll/copyright",
 	"share/bash-completion/completions/atoll", "share/fish/vendor_completions.d/atoll.fish",
 }
