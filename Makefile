@@ -11,7 +11,7 @@ PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 export GOFLAGS := $(shell GO=$(GO) && . scripts/goflags.sh 2>/dev/null && echo "$$GOFLAGS")
 
-.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race help test-all test-ci test-times next-shard nightly vulncheck packages fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race help test-all test-ci test-times next-shard nightly vulncheck packages fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s suites-shares lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -148,6 +148,10 @@ suites-s3: build  ## ceph/s3-tests against Atoll and MinIO, from the folder ATOL
 
 suites-k8s:       ## the chart, the image and the CSI driver in a real Kubernetes of one node (needs root and micromamba)
 	@GO=$(GO) bash scripts/suites-k8s.sh
+
+suites-shares:    ## Linux's NFS client with git, SQLite and pjdfstest (from the folder ATOLL_SUITES), smbtorture and iscsi-test-cu (needs root)
+	@bash scripts/packages.sh && bash scripts/packages.sh samba-testsuite libiscsi-bin
+	CI=true ATOLL_SHARE_SUITES=1 $(GO) test -vet=off -count=1 -timeout 3h -v -run 'TestCutOffMachine|TestLinuxClient|TestPjdfstest|TestSmbtorture|TestISCSISuite' ./e2e/shares
 
 lint:             ## linters and type checkers, on the files added since the first release
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh

@@ -176,6 +176,7 @@ var layers = map[string]int{
 	"e2e/guest":    22,
 	"e2e/manual":   22,
 	"e2e/rbd":      22,
+	"e2e/shares":   22,
 
 	"internal/client/csi/credential": 8,
 
