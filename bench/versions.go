@@ -50,6 +50,7 @@ var scenarios = []scenario{
 	limitScenario(1024, 10_000),
 	limitScenario(320, 1000),
 	{"growth", (*versionsBench).growth},
+	{"shares", (*versionsBench).shares},
 }
 
 func (b *versionsBench) tell(format string, args ...any) {
