@@ -149,9 +149,9 @@ suites-s3: build  ## ceph/s3-tests against Atoll and MinIO, from the folder ATOL
 suites-k8s:       ## the chart, the image and the CSI driver in a real Kubernetes of one node (needs root and micromamba)
 	@GO=$(GO) bash scripts/suites-k8s.sh
 
-suites-shares:    ## Linux's NFS client with git, SQLite and pjdfstest (from the folder ATOLL_SUITES), smbtorture and iscsi-test-cu (needs root)
+suites-shares:    ## smbtorture and iscsi-test-cu on shares, and an NFS share whose machine is cut off (needs root)
 	@bash scripts/packages.sh && bash scripts/packages.sh samba-testsuite libiscsi-bin
-	CI=true ATOLL_SHARE_SUITES=1 $(GO) test -vet=off -count=1 -timeout 3h -v -run 'TestCutOffMachine|TestLinuxClient|TestPjdfstest|TestSmbtorture|TestISCSISuite' ./e2e/shares
+	CI=true ATOLL_SHARE_SUITES=1 $(GO) test -vet=off -count=1 -timeout 1h -v -run 'TestCutOffMachine|TestSmbtorture|TestISCSISuite' ./e2e/shares
 
 lint:             ## linters and type checkers, on the files added since the first release
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh

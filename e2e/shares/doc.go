@@ -3,5 +3,5 @@
 // A test host boots systemd from an overlay of this machine's /usr and /etc, in namespaces and a cgroup of its own. Its only
 // network is a bridge to the other hosts of its test. A page's shell block runs on the hosts that its first line names.
 //
-// "make suites-shares" also runs the tests that need other projects' suites or a guest.
+// "make suites-shares" runs other projects' suites, and a machine that is cut off from its cluster.
 package shares

@@ -256,8 +256,7 @@ func TestFailover(t *testing.T) {
 	}
 	second.says("serving")
 	c.checkLock("10.0.0.10")
-	c.smb.send("ls")
-	t.Log("smbclient: ", c.smb.expect("NT_STATUS_"))
+	t.Log("smbclient: ", c.smb.expect("NT_STATUS_")) // It probes an idle connection.
 	c.smb = client.startSession("smbclient //10.0.0.11/docs -U alice")
 	c.write()
 	c.check("10.0.0.11", "10.0.0.12")

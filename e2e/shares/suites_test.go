@@ -2,12 +2,22 @@ package shares_test
 
 import (
 	"context"
+	"os"
 	"regexp"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
+
+// requireSuites skips a test unless "make suites-shares" runs it.
+func requireSuites(t *testing.T) {
+	if os.Getenv("ATOLL_SHARE_SUITES") == "" {
+		tiertest.Separate(t, "make suites-shares")
+	}
+}
 
 // compare runs a suite on Atoll and on local storage at once. Whatever passes there must pass on Atoll.
 func compare(client *host, onAtoll, onLocal string, parse func(output string) map[string]bool) {
