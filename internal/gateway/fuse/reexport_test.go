@@ -123,6 +123,55 @@ func TestExportedChangesAreDurable(t *testing.T) {
 	}
 }
 
+// The primary answers each lookup and each change.
+func TestExportedMountHasNoEarlyAnswers(t *testing.T) {
+	p := newPrimary(t)
+	m := p.mountCounted(t, false, Options{Flags: FlagNFSExport})
+	const files = 10
+	no(t, os.Mkdir(m.Dir()+"/d", 0o755))
+	m.count(func() {
+		for n := range files {
+			no(t, withFile(numbered(m.Dir()+"/d", n), unix.O_WRONLY|unix.O_CREAT, changeNewFile))
+		}
+	})
+	if early := m.early.Load(); early != 0 {
+		t.Errorf("%d changes have had early answers", early)
+	}
+	no(t, os.Mkdir(m.Dir()+"/e", 0o755))
+	var st unix.Stat_t
+	dir, err := unix.Open(m.Dir()+"/e", unix.O_PATH|unix.O_CLOEXEC, 0)
+	no(t, err)
+	defer unix.Close(dir)
+	m.count(func() { err = unix.Fstatat(dir, "absent", &st, 0) })
+	if n := m.requests[opLookup].Load(); n == 0 || !errors.Is(err, unix.ENOENT) {
+		t.Errorf("an absent name gives %v, after %d lookups at the primary", err, n)
+	}
+}
+
+// A file that a mount knows only from a listing has the same handle as elsewhere.
+func TestExportedListingGivesSameHandle(t *testing.T) {
+	p, o := newPrimary(t), Options{Flags: FlagNFSExport}
+	first := p.mount(false, o)
+	shell(t, first.Dir(), "mkdir d; touch d/a")
+	want := handleOf(t, first.Dir()+"/d/a")
+	no(t, first.Unmount(false))
+	// The next opening knows of no recent changes, which would prevent leases.
+	p.restart()
+	eventually(t, func() error { // On a busy machine, leases may expire during any one try.
+		m := p.mountCounted(t, false, o)
+		shell(t, m.Dir(), "ls d")
+		m.count(func() {
+			if got := handleOf(t, m.Dir()+"/d/a"); !slices.Equal(got.Bytes(), want.Bytes()) {
+				t.Fatalf("the handle %x has become %x", want.Bytes(), got.Bytes())
+			}
+		})
+		if m.requests[opLookup].Load() != 0 {
+			return errors.New("the listing has not given the file's entry")
+		}
+		return nil
+	})
+}
+
 func TestVersionsNamedByTime(t *testing.T) {
 	noon := time.Date(2026, 12, 28, 13, 0, 0, 0, time.FixedZone("", 3600))
 	list, find := namedByTime(Versions{

@@ -261,8 +261,8 @@ func (c *remote) begin(init []byte, t *ticket) error {
 func (c *remote) markReady() {
 	if c.leases.Load() {
 		r := c.responder.raw
-		r.leasesDirs.Store(c.creates.Load() && r.asks)
-		r.leasesWrites.Store(r.leasesDirs.Load() && c.guard == nil) // A guest's changes may be refused or altered.
+		r.leasesDirs.Store(c.creates.Load() && r.asks && !r.nfsExport) // An export answers only what is durable.
+		r.leasesWrites.Store(r.leasesDirs.Load() && c.guard == nil)    // A guest's changes may be refused or altered.
 		c.responder.acceptLeases()
 	}
 	c.ready.Store(true)
