@@ -19,7 +19,7 @@ acquire() {
     report "standing by: another machine serves $medium"
     interruptibly flock 9
   fi
-  held || fail "$medium was restored or unmounted"
+  held && mountpoint -q "$files" || fail "$medium was restored or unmounted"
 }
 
 held() { [ /dev/fd/9 -ef "$state/lock" ]; }

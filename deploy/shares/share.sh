@@ -69,7 +69,7 @@ listens() { [[ $(ss -Hltnp "sport = :$port") == *"pid=$server,"* ]]; }
 has_address() { [ -n "$(ip -o address show to "$address")" ]; }
 
 read_settings() {
-  local octet='(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])' network program
+  local octet='(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])' network program parts
   local ipv4="$octet\\.$octet\\.$octet\\.$octet" networks
   medium=${MEDIUM:-$name} address=${ADDRESS:-127.0.0.1} port=${PORT:-$default_port} interface=${INTERFACE:-}
   router_id=${ROUTER_ID:-${address##*.}} clients=${CLIENTS:-}
@@ -80,8 +80,12 @@ read_settings() {
   ((${#networks[@]} > 0)) || refuse "ADDRESS=$address needs CLIENTS, such as CLIENTS=${address%.*}.0/24"
   for network in "${networks[@]}"; do
     [[ $network =~ ^$ipv4(/([1-9]|[12][0-9]|3[0-2]))?$ ]] || refuse "CLIENTS has $network: want IPv4 addresses or networks"
+    # With host bits, Samba would admit the whole network, and tgt nobody.
+    IFS=./ read -ra parts <<<"$network/32"
+    (((parts[0] << 24 | parts[1] << 16 | parts[2] << 8 | parts[3]) % (1 << (32 - parts[4])) == 0)) ||
+      refuse "CLIENTS has $network: want ${network%/*} alone, or the first address of its network"
   done
-  clients=${networks[*]}
+  clients=${networks[*]%/32} # tgt admits nobody with this prefix.
   if [ -n "$interface" ]; then
     [[ $interface =~ ^[[:alnum:]._-]+$ && $address != 127.* ]] || refuse "INTERFACE=$interface: want a network interface, and an ADDRESS for it"
     [[ $router_id =~ ^[1-9][0-9]{0,2}$ ]] && ((router_id < 256)) || refuse "ROUTER_ID=$router_id: want a number from 1 to 255"
@@ -106,13 +110,15 @@ take_address() {
   await "$floater" "keepalived has not taken $address; does another machine use ROUTER_ID=$router_id?" has_address
 }
 
+drop_address() { [ -z "$interface" ] || ! has_address || ip address delete "$address/32" dev "$interface"; }
+
 # The address goes first, so that clients wait and see no server that is shutting down.
 finish() {
   set +e
   trap '' TERM INT
   [ -z "$waiting" ] || kill "$waiting"
   [ -z "$floater" ] || { kill "$floater" && wait "$floater"; }
-  [ -z "$floater" ] || ! has_address || ip address delete "$address/32" dev "$interface"
+  [ -z "$floater" ] || drop_address
   [ -z "$server" ] || { stop && wait "$server"; }
   release
 }
@@ -127,6 +133,8 @@ read_settings
 mkdir -p "$dir"
 trap finish EXIT
 trap 'exit 0' TERM INT
+# A share that was killed has left its address, which another machine may have taken since.
+[ ! -e "$dir/keepalived.pid" ] || drop_address || true
 acquire
 take_address
 start

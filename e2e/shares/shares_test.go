@@ -159,6 +159,7 @@ func checkRefusals(server *host) {
 		"ADDRESS=0.0.0.0 CLIENTS=10.0.0.4":   "want one IPv4 address",
 		"ADDRESS=10.0.0.1 'CLIENTS=*'":       "CLIENTS has *",
 		"ADDRESS=10.0.0.1 CLIENTS=10.0.0.4/": "CLIENTS has 10.0.0.4/",
+		"CLIENTS=10.0.0.4/24":                "want 10.0.0.4 alone",
 		"SQUASH=no":                          "want root, none or all",
 		"MEDIUM=missing":                     `"missing"`,
 	} {
