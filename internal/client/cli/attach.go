@@ -39,6 +39,9 @@ type Attachment struct {
 	ID        string `json:"id,omitempty"` // in the volume's record, if that lists it
 	ReadOnly  bool   `json:"readOnly,omitempty"`
 	Exclusive bool   `json:"exclusive,omitempty"`
+
+	// Warnings say what is worse about this device than usual.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // AttachDir is the directory in which attachments are recorded.
@@ -240,6 +243,12 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	var at Attachment
 	if err := startHelper(args, attachLog(volume), &at); err != nil {
 		return at, fmt.Errorf("attach %s: %w", volume, err)
+	}
+	if err := moveToScope(at.PID, volume); err != nil {
+		at.Warnings = append(at.Warnings, fmt.Sprintf("%s may end with the service or session that attached it: %v", at.Device, err))
+	}
+	for _, warning := range at.Warnings {
+		a.Hint("%s", warning)
 	}
 	return at, nil
 }

@@ -66,7 +66,7 @@ func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions
 	if err != nil {
 		return errors.Join(err, v.Close())
 	}
-	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, PID: os.Getpid(), ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive}
+	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, PID: os.Getpid(), ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive, Warnings: dev.warnings}
 	defer os.Remove(AttachFile(volume))
 	if err := errors.Join(a.serveDevice(at, dev, v, signals), v.Close()); err != nil {
 		return err
@@ -169,6 +169,7 @@ func attachSlot() string {
 // localDevice is a block device of a volume.
 type localDevice struct {
 	path, way string
+	warnings  []string
 	detach    func() error
 	resize    func(size int64) error
 	done      <-chan struct{} // done is closed if the device stops by itself; it is nil if that cannot happen.
@@ -191,6 +192,9 @@ func makeDevice(ctx context.Context, d attach.Disk, o AttachOptions) (localDevic
 	dev, err := fuseDevice(d, sector)
 	if err != nil {
 		return localDevice{}, errors.Join(err, fmt.Errorf("the kernel's NBD driver: %w", kernelErr))
+	}
+	if errors.Is(kernelErr, atoll.ErrBusy) {
+		dev.warnings = []string{fmt.Sprintf("%s is a loop device, because Atoll could not %v", dev.path, kernelErr)}
 	}
 	return dev, nil
 }

@@ -16,6 +16,8 @@ import (
 // ownSession makes a helper process outlive this one's terminal.
 func ownSession() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
+func moveToScope(pid int, volume string) error { return attach.MoveToScope(pid, volume) }
+
 func signalProcess(pid int, sig syscall.Signal) error { return syscall.Kill(pid, sig) }
 
 func mkfsArgs(ctx context.Context, kind string) []string { return attach.MkfsArgs(ctx, kind) }

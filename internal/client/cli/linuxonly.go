@@ -37,6 +37,8 @@ func freeze(string) (thaw func() error, err error) {
 
 func ownSession() *syscall.SysProcAttr { return nil }
 
+func moveToScope(int, string) error { return nil }
+
 func signalProcess(int, syscall.Signal) error { return atoll.RequireLinux("a helper process") }
 
 func machineFindings(string) []*atollv1.Finding { return hostFindings() }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -111,14 +110,15 @@ func AttachKernel(o KernelOptions) (*Kernel, error) {
 		}
 		return k, nil
 	}
-	return nil, fmt.Errorf("find a free NBD device: all %d are in use: %w", len(devices), atoll.ErrBusy)
+	return nil, fmt.Errorf("all %d NBD devices are in use; for more, put \"options nbd nbds_max=%d\" into /etc/modprobe.d/nbd.conf and reboot: %w",
+		len(devices), max(2*len(devices), driverDevices), atoll.ErrBusy)
 }
 
 // nbdDevices lists the names of the driver's devices in order.
 func nbdDevices() ([]string, error) {
 	found, err := filepath.Glob("/sys/block/nbd*")
 	if err == nil && len(found) == 0 {
-		if out, merr := exec.Command("modprobe", "nbd").CombinedOutput(); merr != nil {
+		if out, merr := loadDriver(); merr != nil {
 			why := strings.TrimSpace(string(out))
 			if why == "" {
 				why = merr.Error()
@@ -213,7 +213,7 @@ func (k *Kernel) bind(o KernelOptions) error {
 		{nbdSetBlockSize, o.SectorBytes},
 		{nbdSetSizeBlocks, int(o.Size / int64(o.SectorBytes))},
 		{nbdSetFlags, flags},
-		{nbdSetTimeout, int(cmp.Or(o.Timeout, requestTimeout) / time.Second)},
+		{nbdSetTimeout, int(min(cmp.Or(o.Timeout, requestTimeout), maxKernelTimeout) / time.Second)},
 	} {
 		if err := unix.IoctlSetInt(fd, uint(call.request), call.value); err != nil {
 			err = fmt.Errorf("set up %s (call %#x): %v: %w", k.Path, call.request, err, atoll.ErrUnsupported)
