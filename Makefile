@@ -149,6 +149,11 @@ suites-s3: build  ## ceph/s3-tests against Atoll and MinIO, from the folder ATOL
 suites-k8s:       ## the chart, the image and the CSI driver in a real Kubernetes of one node (needs root and micromamba)
 	@GO=$(GO) bash scripts/suites-k8s.sh
 
+.PHONY: suites-proxmox
+
+suites-proxmox:   ## the plugin through Proxmox's own storage library, from the folder ATOLL_SUITES, with three servers and QEMU (needs root)
+	@GO=$(GO) bash scripts/suites-proxmox.sh
+
 lint:             ## linters and type checkers, on the files added since the first release
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh
 

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
-all_formats='archive deb rpm image wheel'
+all_formats='archive deb rpm image wheel proxmox'
 read -ra targets <<<"${DIST_TARGETS:-linux-amd64 linux-arm64 darwin-amd64 darwin-arm64 windows-amd64}"
 read -ra formats <<<"${DIST_FORMATS:-$all_formats}"
 if [[ ! $VERSION =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?(\+[0-9A-Za-z.-]+)?$ ]]; then
@@ -61,6 +61,13 @@ for target in "${targets[@]}"; do
 done
 images=("$out"/*-linux-*.oci.tar)
 if [ ${#images[@]} -gt 1 ]; then bash scripts/image-index.sh "$out/atoll-$number-linux.oci.tar" "${images[@]}"; fi
+if wanted proxmox; then
+  if command -v dpkg-deb >/dev/null; then
+    bash scripts/package-proxmox.sh "$VERSION" "$out/atoll-proxmox-$number.deb"
+  else
+    echo "dist: the package for Proxmox is left out, because it needs dpkg-deb" >&2
+  fi
+fi
 if wanted wheel; then "$native" python --wheel --dir "$out" >/dev/null; fi
 cd "$out"
 sha256sum -- * >"$work/SHA256SUMS"

@@ -87,4 +87,12 @@ if [ ${#files[@]} -gt 0 ]; then
     mypy --disallow-untyped-defs --follow-imports=silent --ignore-missing-imports --cache-dir="$tools/lint-mypy" "${sources[@]}" || failed=1
   fi
 fi
+
+mapfile -t files < <(added '*.pm' '*.pl' '*.t')
+if [ ${#files[@]} -gt 0 ]; then
+  echo "lint: perlcritic on ${#files[@]} Perl files"
+  command -v perlcritic >/dev/null || bash scripts/packages.sh libperl-critic-perl
+  command -v perlcritic >/dev/null || { echo "lint: install perlcritic (Debian: libperl-critic-perl)" >&2; exit 1; }
+  perlcritic --quiet --profile scripts/perlcriticrc "${files[@]}" || failed=1
+fi
 exit $failed

@@ -32,6 +32,7 @@ from_npm() {
 [ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
 if [ $# -eq 0 ]; then
   want+=(rclone restic haproxy openssl)
+  want+=(perl libperl-critic-perl lvm2) # for the Proxmox plugin
   command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
   command -v helm >/dev/null || from_conda helm 4 kubernetes-helm || echo "cannot install Helm; the test of the chart will say so" >&2
   from_conda aws 2.36 awscli || echo "cannot install the AWS CLI; its test will say so" >&2

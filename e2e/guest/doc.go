@@ -4,6 +4,7 @@
 // init. The kernel's file systems run on the volume as a virtio disk while the
 // power of guest and server is cut, and the kernel's own NBD client uses it over
 // the network. One guest goes on while servers are killed, and migrates between them.
+// TestProxmox does that through the plugin for Proxmox VE; "make suites-proxmox" runs it.
 //
 // A power cut takes the guest, the server and, where the tests run as root with
 // FUSE and loop devices, parts of what the server's own disk had in its cache.

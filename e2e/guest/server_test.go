@@ -69,6 +69,12 @@ func (s *server) uri(volume string) string {
 // start runs the server and returns when it is ready.
 func (s *server) start() {
 	s.t.Helper()
+	s.launch()()
+}
+
+// launch runs the server, and returns a function that waits until it is ready.
+func (s *server) launch() (wait func()) {
+	s.t.Helper()
 	begin := time.Now()
 	path := filepath.Join(s.dir, "notify")
 	_ = os.Remove(path)
@@ -76,7 +82,6 @@ func (s *server) start() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer ready.Close()
 	s.cmd = exec.Command(s.l.binary, "server", "--data", s.data(), "--listen", s.api, "--nbd", s.nbd, "--log-level", "warn", "--spare", "1")
 	s.cmd.Args = append(s.cmd.Args, s.args...)
 	s.cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+path, "XDG_RUNTIME_DIR="+s.dir)
@@ -85,15 +90,19 @@ func (s *server) start() {
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	_ = ready.SetReadDeadline(begin.Add(bootTimeout))
-	for buf := make([]byte, 4096); ; {
-		n, err := ready.Read(buf)
-		if err != nil {
-			s.t.Fatalf("the server is not ready after %v: %v", bootTimeout, err)
-		}
-		if bytes.Contains(buf[:n], []byte("READY=1")) {
-			s.started = time.Since(begin)
-			return
+	return func() {
+		s.t.Helper()
+		defer ready.Close()
+		_ = ready.SetReadDeadline(begin.Add(bootTimeout))
+		for buf := make([]byte, 4096); ; {
+			n, err := ready.Read(buf)
+			if err != nil {
+				s.t.Fatalf("the server is not ready after %v: %v", bootTimeout, err)
+			}
+			if bytes.Contains(buf[:n], []byte("READY=1")) {
+				s.started = time.Since(begin)
+				return
+			}
 		}
 	}
 }

@@ -175,6 +175,7 @@ var layers = map[string]int{
 	"e2e/gateways": 22,
 	"e2e/guest":    22,
 	"e2e/manual":   22,
+	"e2e/proxmox":  22,
 	"e2e/rbd":      22,
 
 	"internal/client/csi/credential": 8,
@@ -191,6 +192,7 @@ var foreign = map[string][]string{
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/formats/diskimage"},
 	"github.com/minio":              {"internal/backup/remote/objstore", "bench", "e2e/chaos"},
+	"github.com/godbus":             {"internal/client/attach"},
 	"filippo.io/age":                {"internal/backup/remote"},
 	"github.com/spf13/cobra":        {"internal/client/cli", "internal/client/cli/client", "internal/client/cli/rbd", "internal/client/cli/curve", "cmd/atoll"},
 }

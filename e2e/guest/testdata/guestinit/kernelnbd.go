@@ -169,17 +169,17 @@ func compare(path string, want []byte) error {
 	return err
 }
 
-// attach runs the command line of the program under test against the server
+// commandLine returns a function that runs the program under test against the server
 // outside, whose sockets it finds here at the paths that the server tells.
-func (g *guest) attach() error {
+func (g *guest) commandLine() (func(args ...string) (string, error), error) {
 	for socket, server := range map[string]string{g.args["apisocket"]: g.args["api"], g.args["nbdsocket"]: g.args["server"]} {
 		l, err := listen(socket)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		go forward(l, server)
 	}
-	cli := func(args ...string) (string, error) {
+	return func(args ...string) (string, error) {
 		out, err := exec.Command("/bin/atoll", append(args, "--server", "unix:"+g.args["apisocket"])...).CombinedOutput()
 		text := strings.TrimSpace(string(out))
 		g.say("atoll %s: %s", strings.Join(args, " "), text)
@@ -187,6 +187,14 @@ func (g *guest) attach() error {
 			return "", fmt.Errorf("atoll %s: %w: %s", strings.Join(args, " "), err, text)
 		}
 		return text, nil
+	}, nil
+}
+
+// attach uses a volume through the command line.
+func (g *guest) attach() error {
+	cli, err := g.commandLine()
+	if err != nil {
+		return err
 	}
 	if err := g.attachTwice(cli); err != nil {
 		return err

@@ -58,6 +58,8 @@ func (g *guest) run() error {
 		return g.attach()
 	case "csi":
 		return g.csi()
+	case "manydisks":
+		return g.manyDisks()
 	}
 	return fmt.Errorf("no such task")
 }

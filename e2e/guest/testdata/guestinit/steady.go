@@ -33,6 +33,7 @@ func (g *guest) steady() error {
 	if err != nil {
 		return err
 	}
+	g.say("sectors %s", attr("vda", "size"))
 	if err := unix.Unmount(mountAt, 0); err != nil {
 		return err
 	}

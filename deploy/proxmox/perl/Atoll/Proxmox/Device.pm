@@ -1,0 +1,183 @@
+package Atoll::Proxmox::Device;
+
+# This module keeps the block devices of this host. A name is Atoll's: DIRECTORY/VOLUME for a
+# writable device, and DIRECTORY/VOLUME@VERSION for a read-only one. Callers check and untaint it.
+#
+# Each device has a link, which Proxmox knows as its path, and a record of what was attached.
+
+use v5.36;
+
+use Fcntl qw(:flock O_RDONLY SEEK_END);
+use File::Basename qw(dirname);
+use File::Glob qw(bsd_glob);
+use File::Path qw(make_path);
+use List::Util qw(any first);
+use Time::HiRes ();
+
+use Atoll::Proxmox::Command qw(atoll fail);
+
+our $RUN_DIR = '/run/atoll-proxmox';
+
+# These bound the waits for a lock, for a device to grow, and for its last user to close it.
+our %WAIT_SECONDS = (lock => 120, grow => 30, close => 5);
+
+# A guest pauses while its volume is unreachable, for the longest time that Atoll allows.
+my $IO_TIMEOUT = '1000h';
+
+# A helper takes up to a minute to open its volume.
+my $ATTACH_SECONDS = 75;
+
+# This ioctl of linux/fs.h writes back and drops a device's cached pages.
+my $BLKFLSBUF = 0x1261;
+
+sub path ($name) {
+    return "$RUN_DIR/disks/$name";
+}
+
+sub is_attached ($name) {
+    my ($helper) = read_record($name);
+    return $helper && -l path($name);
+}
+
+# attached_versions returns the names of a volume's read-only devices.
+sub attached_versions ($volume) {
+    return map { m{/(\Q$volume\E@[\w.-]+)\z}a } bsd_glob(path($volume) . '@*');
+}
+
+# attach returns the path of a working device. It never fences another host.
+sub attach ($name) {
+    my $lock = lock_device($name);
+    my @command = ('volume', 'attach', $name, '--io-timeout', $IO_TIMEOUT);
+    my $version = $name =~ /@/ ? version_id($name) : undef;
+    my $device = atoll(\@command, allow => 'EXIST', seconds => $ATTACH_SECONDS);
+    if (!$device && is_current($name, $version)) {
+        drop_cache($name);
+        return path($name);
+    }
+    if (!$device) {
+        detach_locked($name);
+        $device = atoll(\@command, seconds => $ATTACH_SECONDS);
+    }
+    warn "Atoll: $_\n" for @{ $device->{warnings} // [] };
+    write_record($name, $device, $version // $device->{id});
+    return path($name);
+}
+
+# detach removes a device if there is one, unless a program uses it.
+sub detach ($name) {
+    my $lock = lock_device($name);
+    return detach_locked($name);
+}
+
+# await_size waits until this host's device, if there is one, has followed its volume's growth.
+sub await_size ($name, $bytes) {
+    return if !is_attached($name);
+    return if poll($WAIT_SECONDS{grow}, sub { size($name) >= $bytes });
+    return fail("$name has grown, but its device on this host has not; stop and start its guest");
+}
+
+sub size ($name) {
+    return 0 + sysseek(open_device($name, O_RDONLY), 0, SEEK_END);
+}
+
+sub open_device ($name, $mode) {
+    sysopen(my $handle, path($name), $mode) or fail("cannot open the device of $name: $!");
+    return $handle;
+}
+
+# lock_device returns a handle that holds the device's lock until it goes out of scope.
+sub lock_device ($name) {
+    my $file = file_in('locks', $name);
+    open(my $lock, '>>', $file) or fail("cannot open $file: $!");
+    poll($WAIT_SECONDS{lock}, sub { flock($lock, LOCK_EX | LOCK_NB) })
+        or fail("another task on this host is still attaching or detaching $name");
+    return $lock;
+}
+
+sub detach_locked ($name) {
+    # Proxmox counts on a refusal here, for example while a second task clones the same disk.
+    my $user;
+    poll($WAIT_SECONDS{close}, sub { !($user = find_user($name)) })
+        or fail("$name is still in use on this host, by $user");
+    atoll(['volume', 'detach', $name], allow => 'NOT_EXIST');
+    unlink path($name), file_in('records', $name);
+    return;
+}
+
+# find_user describes a process that has the device open, apart from its helper.
+sub find_user ($name) {
+    my ($helper) = read_record($name);
+    my $device = readlink path($name);
+    return if !$helper || !$device;
+    my $file = first { !m{\A/proc/$helper/} && (readlink($_) // '') eq $device } bsd_glob('/proc/[0-9]*/fd/*');
+    my ($pid) = ($file // '') =~ /(\d+)/ or return;
+    return "process $pid (" . read_line("/proc/$pid/comm") . ')';
+}
+
+# is_current reports whether the device still leads to what has that name now. It may have been
+# fenced, or its version may have been replaced.
+sub is_current ($name, $version) {
+    my (undef, $id) = read_record($name);
+    return 0 if !$id || !is_attached($name);
+    return $id eq $version if $version;
+    return any { $_->{id} eq $id } @{ atoll(['volume', 'info', $name])->{attachments} };
+}
+
+# version_id returns a text that differs between versions of the same name.
+sub version_id ($name) {
+    my ($volume, $wanted) = split /@/, $name;
+    my $version = first { $_->{name} eq $wanted } @{ atoll(['versions', $volume])->{versions} };
+    fail("$volume has no version '$wanted'") if !$version;
+    return join '/', @$version{qw(mediumId number time)};
+}
+
+# drop_cache forgets what this host has read, because the guest may have run elsewhere since.
+sub drop_cache ($name) {
+    my $handle = open_device($name, O_RDONLY);
+    ioctl($handle, $BLKFLSBUF, 0) or fail("cannot flush the device of $name: $!") if -b $handle;
+    return;
+}
+
+sub write_record ($name, $device, $id) {
+    my ($node) = ($device->{device} // '') =~ m{\A(/[\w/.-]+)\z}a or fail("attaching $name gave no device");
+    my ($file, $link) = (file_in('records', $name), file_in('disks', $name));
+    open(my $handle, '>', $file) or fail("cannot write $file: $!");
+    print {$handle} "$device->{pid} ", $id // '', "\n";
+    close $handle or fail("cannot write $file: $!");
+    unlink $link;
+    symlink $node, $link or fail("cannot create $link: $!");
+    return;
+}
+
+# read_record returns the helper's process ID, and the ID of its attachment or version. It returns
+# nothing if the helper has ended, because its device may be another volume's by now.
+sub read_record ($name) {
+    my ($helper, $id) = read_line("$RUN_DIR/records/$name") =~ /\A(\d+) (\S*)\z/ or return;
+    return -e "/proc/$helper/exe" ? ($helper, $id) : ();
+}
+
+sub read_line ($file) {
+    open(my $handle, '<', $file) or return '';
+    chomp(my $line = <$handle> // '');
+    close $handle;
+    return $line;
+}
+
+# file_in returns the path of a name's file in a part of the runtime directory, and makes its parents.
+sub file_in ($part, $name) {
+    my $file = "$RUN_DIR/$part/$name";
+    make_path(dirname($file));
+    return $file;
+}
+
+# poll reports whether a condition has become true in time.
+sub poll ($seconds, $condition) {
+    my $deadline = Time::HiRes::time() + $seconds;
+    until ($condition->()) {
+        return 0 if Time::HiRes::time() >= $deadline;
+        Time::HiRes::sleep(0.05);
+    }
+    return 1;
+}
+
+1;
