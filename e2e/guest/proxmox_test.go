@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -102,6 +103,13 @@ func pveStorage(t *testing.T, c *pveCluster) {
 	one.expect(efi, nil, "later")
 	two.deactivate(efi)
 	two.deactivate(efi)
+
+	// A host gives up the idle disk of a guest that has moved away.
+	left := one.alloc(103, 1024)
+	one.activate(left, nil)
+	check(t, os.Chtimes(one.run+"/atoll-proxmox/records/pve/vm-103-disk-0", time.Time{}, time.Now().Add(-time.Hour)))
+	one.call("storage_info", "images")
+	two.call("vdisk_free", left)
 
 	moved := one.call("rename_volume", efi, 102)
 	same(t, "moved disk", moved, "vms:vm-102-disk-0")

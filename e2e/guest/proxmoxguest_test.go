@@ -141,6 +141,7 @@ func pveGuest(t *testing.T, c *pveCluster) {
 
 	// A linked clone of the rolled back disk has the files that were synced before the snapshot.
 	await(t, "the cluster is healthy", one.server.healthy)
+	one.call("storage_info", "images") // pvestatd does this every ten seconds.
 	two.call("volume_snapshot_rollback", disk, "running")
 	clone := three.call("vdisk_clone", two.call("vdisk_create_base", disk), 701)
 	reader := three.startVM(clone, map[string]string{"task": "powercut", "fs": "ext4", "seed": seed, "last": synced})

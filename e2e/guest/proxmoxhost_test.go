@@ -149,11 +149,12 @@ func (h *pveHost) try(call ...any) (a pveAnswer) {
 	return a
 }
 
-// call makes a call that must succeed without a warning, and returns its first result as text.
+// call makes a call that must succeed without a warning, and returns its first result as text. Only a helper
+// that gave up on telling the cluster of its end may warn, because a failover can take longer than it waits.
 func (h *pveHost) call(call ...any) string {
 	h.c.t.Helper()
 	a := h.try(call...)
-	if a.Error != "" || a.Warnings != "" {
+	if a.Error != "" || a.Warnings != "" && !strings.Contains(a.Warnings, "still counts as attached") {
 		h.c.t.Fatalf("%s: %v: %s%s", h.name, call, a.Warnings, a.Error)
 	}
 	if len(a.Results) == 0 {

@@ -11,16 +11,18 @@ use Scalar::Util qw(tainted);
 use Test::More;
 
 our @EXPORT_OK = qw(runs fails error taint);
-our ($API, $QUORUM, %MEMBERS) = (15, 1);
+our ($API, $QUORUM, %MEMBERS, %GUESTS) = (15, 1);
 
 my (@script, @unexpected);
 
 BEGIN {
-    $INC{"PVE/$_.pm"} = __FILE__ for qw(Tools Cluster Storage/Plugin);    ## no critic (RequireLocalizedPunctuationVars)
+    $INC{"PVE/$_.pm"} = __FILE__ for qw(Tools Cluster INotify Storage/Plugin);    ## no critic (RequireLocalizedPunctuationVars)
 }
 
 sub PVE::Storage::APIVER () { return $API }
 sub PVE::Cluster::get_members () { return \%MEMBERS }
+sub PVE::Cluster::get_vmlist () { return { ids => \%GUESTS } }
+sub PVE::INotify::nodename () { return 'here' }
 sub PVE::Cluster::check_cfs_quorum (@) { return $QUORUM }
 sub PVE::Storage::Plugin::find_free_diskname ($class, $storeid, $scfg, $vmid, @) { return "vm-$vmid-disk-9" }
 

@@ -131,6 +131,26 @@ subtest devices => sub {
     ok(!-l $plugin->filesystem_path($scfg, $disk), 'deactivation removes the link');
 };
 
+subtest leftovers => sub {
+    my $status = sub { $plugin->status('vms', $scfg, {}) };
+    my $age = sub { utime 1, 1, "$dir/run/records/$volume" };
+    runs('activation', \&activate, $attach => $device);
+    $age->();
+    runs('an unknown guest', $status, @space);
+    local $Scripted::GUESTS{100} = { node => 'here' };
+    runs('a local guest', $status, @space);
+
+    $Scripted::GUESTS{100}{node} = 'elsewhere';
+    runs('activation for a migration', \&activate, $attach => error('EXIST'), attached_on($this_host));
+    runs('a guest that is about to arrive', $status, @space);
+    $age->();
+    my $user = opened($device->{device});
+    runs('a long migration', $status, @space);
+    close $user;
+    $age->();
+    runs('a guest that has left', $status, @space, @detach);
+};
+
 subtest snapshots => sub {
     my ($version, $map) = ("$volume\@pve-last", sub { $plugin->map_volume('vms', $scfg, $disk, taint('last')) });
     my $attach_version = "volume attach $version --io-timeout 1000h";
@@ -164,7 +184,7 @@ subtest fencing => sub {
     fails('without quorum', \&free, @detach, attached_on('dead'));
 };
 
-subtest reboot => sub {
+subtest records => sub {
     my $start = sub { $plugin->activate_storage('vms', $scfg, {}) };
     my $own = { attachments => [{ host => $this_host }] };
     my @volumes = map { +{ %$own, name => $_ } } 'other/vm-1-a', 'pve/vm-1-connected', $volume;
@@ -172,6 +192,15 @@ subtest reboot => sub {
         'volume info pve/vm-1-connected' => { attachments => [{ host => $this_host, connected => 1 }] },
         "volume info $volume" => $own, "volume fence $volume --host $this_host" => {});
     runs('a later activation', $start, @space);
+
+    # The helper ends, but cannot tell the cluster.
+    my $warnings = '';
+    local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
+    runs('activation', \&activate, $attach => $device);
+    runs('deactivation in an outage', \&deactivate,
+        "volume detach $volume" => sub (%io) { put("$dir/run/records/$volume", '0 a1'); error('TIMEOUT', 'still counts')->(%io) });
+    is($warnings, "Atoll: still counts\n", 'the warning');
+    runs('the next activation', $start, @space, 'volume ls' => { volumes => [] });
 };
 
 subtest streams => sub {

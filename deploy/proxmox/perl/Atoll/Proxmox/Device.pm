@@ -24,6 +24,9 @@ our %WAIT_SECONDS = (lock => 120, grow => 30, close => 5);
 # A guest pauses while its volume is unreachable, for the longest time that Atoll allows.
 my $IO_TIMEOUT = '1000h';
 
+# A program opens its device within this time after the activation.
+my $IDLE_SECONDS = 300;
+
 # A helper takes up to a minute to open its volume.
 my $ATTACH_SECONDS = 75;
 
@@ -44,6 +47,11 @@ sub attached_versions ($volume) {
     return map { m{/(\Q$volume\E@[\w.-]+)\z}a } bsd_glob(path($volume) . '@*');
 }
 
+# attached_in returns the names of the writable devices of a directory.
+sub attached_in ($directory) {
+    return grep { -l path($_) } map { m{/(\Q$directory\E/[\w.-]+)\z}a } bsd_glob(path($directory) . '/*');
+}
+
 # attach returns the path of a working device. It never fences another host.
 sub attach ($name) {
     my $lock = lock_device($name);
@@ -52,6 +60,7 @@ sub attach ($name) {
     my $device = atoll(\@command, allow => 'EXIST', seconds => $ATTACH_SECONDS);
     if (!$device && is_current($name, $version)) {
         drop_cache($name);
+        mark_used($name);
         return path($name);
     }
     if (!$device) {
@@ -67,6 +76,25 @@ sub attach ($name) {
 sub detach ($name) {
     my $lock = lock_device($name);
     return detach_locked($name);
+}
+
+# detach_if_idle removes a device that has not been activated lately, and that no program has open.
+sub detach_if_idle ($name) {
+    return if !is_idle($name);
+    my $lock = lock_device($name);
+    return if !is_idle($name);
+    mark_used($name);    # This delays the next attempt.
+    detach_locked($name) if !find_user($name);
+    return;
+}
+
+sub is_idle ($name) {
+    my $used = (stat "$RUN_DIR/records/$name")[9];
+    return $used && time - $used > $IDLE_SECONDS;
+}
+
+sub mark_used ($name) {
+    return utime undef, undef, "$RUN_DIR/records/$name";
 }
 
 # await_size waits until this host's device, if there is one, has followed its volume's growth.
@@ -99,7 +127,15 @@ sub detach_locked ($name) {
     my $user;
     poll($WAIT_SECONDS{close}, sub { !($user = find_user($name)) })
         or fail("$name is still in use on this host, by $user");
-    atoll(['volume', 'detach', $name], allow => 'NOT_EXIST');
+    my $was_attached = is_attached($name);
+    if (!eval { atoll(['volume', 'detach', $name], allow => 'NOT_EXIST'); 1 }) {
+        my $error = $@;
+        die $error if !$was_attached || is_attached($name);
+
+        # The device is gone, but during an outage the cluster may not have heard of that.
+        warn $error;
+        unlink checked_file(dirname($name));
+    }
     unlink path($name), file_in('records', $name);
     return;
 }
@@ -161,6 +197,11 @@ sub read_line ($file) {
     chomp(my $line = <$handle> // '');
     close $handle;
     return $line;
+}
+
+# checked_file exists while the cluster is known to have no stale record of this host in a directory.
+sub checked_file ($directory) {
+    return file_in('checked', $directory =~ tr{/}{%}r);
 }
 
 # file_in returns the path of a name's file in a part of the runtime directory, and makes its parents.

@@ -43,10 +43,10 @@ sub release ($volume) {
     return;
 }
 
-# forget_last_boot clears the records that this host left in a directory when it crashed. Now that
-# it is online again, no other host would. Once this has succeeded, it does nothing until a reboot.
-sub forget_last_boot ($directory) {
-    my $done = Atoll::Proxmox::Device::file_in('booted', $directory =~ tr{/}{%}r);
+# clear_own_records clears the records that this host has left in a directory, since no other host
+# would while it is online. It has work only after a reboot or a failed detachment.
+sub clear_own_records ($directory) {
+    my $done = Atoll::Proxmox::Device::checked_file($directory);
     return if -e $done;
     for my $listed (@{ atoll(['volume', 'ls'], seconds => 5)->{volumes} }) {
         my ($volume) = $listed->{name} =~ m{\A(\Q$directory\E/(?:vm|base)-[\w.-]+)\z}a or next;

@@ -47,8 +47,9 @@ sub check_cfs_quorum (@) {
     return 2 * grep({ $_->{online} } @members) > @members;
 }
 
+# The configuration of one guest is on the second host.
 sub get_vmlist () {
-    return { ids => {} };
+    return { ids => { 103 => { node => 'pve2', type => 'qemu' } } };
 }
 
 1;

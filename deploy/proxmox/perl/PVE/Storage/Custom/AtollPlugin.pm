@@ -17,6 +17,8 @@ use Atoll::Proxmox::Command qw(atoll fail);
 use Atoll::Proxmox::Device ();
 use Atoll::Proxmox::Fence ();
 use Atoll::Proxmox::Stream ();
+use PVE::Cluster ();
+use PVE::INotify ();
 
 use parent qw(PVE::Storage::Plugin);
 
@@ -141,13 +143,26 @@ sub new_name ($class, $storeid, $scfg, $vmid, $name) {
 sub activate_storage ($class, $storeid, $scfg, $cache = {}, @) {
     my $directory = directory($scfg);
     $cache->{atoll} //= cluster_space();
-    eval { Atoll::Proxmox::Fence::forget_last_boot($directory); 1 } or warn $@;
+    eval { Atoll::Proxmox::Fence::clear_own_records($directory); 1 } or warn $@;
     return;
 }
 
 sub status ($class, $storeid, $scfg, $cache = {}, @) {
     my ($total, $free) = @{ $cache->{atoll} // cluster_space() }{qw(total free)};
+    detach_leftovers(directory($scfg));
     return ($total, $free, $total - $free, 1);
+}
+
+# Proxmox leaves some disks active, for example new ones, and does not deactivate them when their
+# stopped guest moves away. They would slow its writes and block its rollbacks.
+sub detach_leftovers ($directory) {
+    my $guests = (PVE::Cluster::get_vmlist() // {})->{ids} // {};
+    for my $volume (Atoll::Proxmox::Device::attached_in($directory)) {
+        my (undef, undef, $vmid) = ($volume =~ s{.*/}{}r) =~ $DISK or next;
+        next if !$guests->{$vmid} || $guests->{$vmid}{node} eq PVE::INotify::nodename();
+        eval { Atoll::Proxmox::Device::detach_if_idle($volume); 1 } or warn $@;
+    }
+    return;
 }
 
 sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
