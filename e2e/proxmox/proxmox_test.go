@@ -65,7 +65,8 @@ func TestLVMFilter(t *testing.T) {
 			} else {
 				run(t, script, "add")
 				run(t, script, "add")
-				if got := run(t, "lvmconfig", "devices/global_filter"); !strings.Contains(got, "global_filter=["+c.want+"]\n") {
+				got := run(t, "lvmconfig", "devices/global_filter")
+				if _, rules, _ := strings.Cut(got, "global_filter="); strings.Trim(rules, "[]\n") != c.want {
 					t.Errorf("LVM has %s, want %s", got, c.want)
 				}
 				run(t, script, "remove")

@@ -373,7 +373,8 @@ sub volume_import ($class, $scfg, $storeid, $stream, $volname, $format, $snapnam
     fail("$wanted already exists in storage $storeid") if $taken && !$may_rename;
 
     my $bytes = Atoll::Proxmox::Stream::read_size($stream);
-    my $name = $class->alloc_image($storeid, $scfg, $vmid, 'raw', $taken || $template ? undef : $wanted, ceil($bytes / 1024));
+    my $name = $taken || $template ? undef : $wanted;
+    $name = $class->alloc_image($storeid, $scfg, $vmid, 'raw', $name, ceil($bytes / 1024));
     my $error = failure_of(sub {
         fill(volume_name($scfg, $name), $stream, $bytes);
         $name = make_template($scfg, $name, $taken ? $name =~ s/\Avm-/base-/r : $wanted) if $template;
