@@ -104,6 +104,11 @@ func pveStorage(t *testing.T, c *pveCluster) {
 	two.deactivate(efi)
 	two.deactivate(efi)
 
+	// Another host sees a copy that was written without a flush, as qemu-img does.
+	check(t, os.WriteFile(one.activate(odd, nil), []byte("copy"), 0))
+	one.call("volume_size_info", odd)
+	two.expect(odd, nil, "copy")
+
 	// A host gives up the idle disk of a guest that has moved away.
 	left := one.alloc(103, 1024)
 	one.activate(left, nil)

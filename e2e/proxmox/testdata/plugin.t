@@ -131,6 +131,17 @@ subtest devices => sub {
     ok(!-l $plugin->filesystem_path($scfg, $disk), 'deactivation removes the link');
 };
 
+subtest flushing => sub {
+    my $syncs = 0;
+    local *IO::Handle::sync = sub (@) { ++$syncs };
+    runs('activation', \&activate, $attach => $device);
+    runs('the size', sub { $plugin->volume_size_info($scfg, 'vms', $disk) }, "volume info $volume" => entry($volume));
+    is($syncs, 1, 'a copied disk is flushed');
+    runs('snapshot', sub { $plugin->volume_snapshot($scfg, 'vms', $disk, 'a') },
+        "snapshot $volume\@pve-a" => sub (%) { is($syncs, 2, 'a flush precedes the snapshot'); 0 });
+    runs('deactivation', \&deactivate, @detach);
+};
+
 subtest leftovers => sub {
     my $status = sub { $plugin->status('vms', $scfg, {}) };
     my $age = sub { utime 1, 1, "$dir/run/records/$volume" };

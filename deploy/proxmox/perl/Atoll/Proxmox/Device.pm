@@ -11,6 +11,7 @@ use Fcntl qw(:flock O_RDONLY SEEK_END);
 use File::Basename qw(dirname);
 use File::Glob qw(bsd_glob);
 use File::Path qw(make_path);
+use IO::Handle ();
 use List::Util qw(any first);
 use Time::HiRes ();
 
@@ -102,6 +103,14 @@ sub await_size ($name, $bytes) {
     return if !is_attached($name);
     return if poll($WAIT_SECONDS{grow}, sub { size($name) >= $bytes });
     return fail("$name has grown, but its device on this host has not; stop and start its guest");
+}
+
+# flush stores what this host has cached for its device, if there is one. Linux does that at a device's
+# last close, but the helper keeps this one open.
+sub flush ($name) {
+    return if !is_attached($name);
+    open_device($name, O_RDONLY)->sync or fail("cannot flush the device of $name: $!");
+    return;
 }
 
 sub size ($name) {

@@ -179,6 +179,9 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 
 sub volume_size_info ($class, $scfg, $storeid, $volname, $timeout = undef, @) {
     my $info = atoll(['volume', 'info', volume_name($scfg, $volname)], seconds => number($timeout || $QUERY_SECONDS));
+
+    # Proxmox fills a new disk with "qemu-img convert", which never flushes, and then calls only this.
+    eval { Atoll::Proxmox::Device::flush(volume_name($scfg, $volname)); 1 } or warn $@;
     my %usage = usage($info);
     return wantarray ? ($usage{size}, 'raw', $usage{used} // 0, undef, $usage{ctime}) : $usage{size};
 }
@@ -284,7 +287,9 @@ sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) 
 # Snapshots
 
 sub volume_snapshot ($class, $scfg, $storeid, $volname, $snapname, @) {
-    atoll(['snapshot', snapshot_name($scfg, $volname, $snapname)]);
+    my $version = snapshot_name($scfg, $volname, $snapname);
+    Atoll::Proxmox::Device::flush(volume_name($scfg, $volname));
+    atoll(['snapshot', $version]);
     return;
 }
 
