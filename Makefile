@@ -153,6 +153,11 @@ suites-shares:    ## smbtorture and iscsi-test-cu on shares, and an NFS share wh
 	@bash scripts/packages.sh && bash scripts/packages.sh samba-testsuite libiscsi-bin
 	CI=true ATOLL_SHARE_SUITES=1 $(GO) test -vet=off -count=1 -timeout 1h -v -run 'TestCutOffMachine|TestSmbtorture|TestISCSISuite' ./e2e/shares
 
+.PHONY: suites-proxmox
+
+suites-proxmox:   ## the plugin through Proxmox's own storage library, from the folder ATOLL_SUITES, with three servers and QEMU (needs root)
+	@GO=$(GO) bash scripts/suites-proxmox.sh
+
 lint:             ## linters and type checkers, on the files added since the first release
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh
 
