@@ -284,7 +284,8 @@ func pveFullCluster(t *testing.T, l *lab, sources string) {
 	f.Close()
 	await(t, "no space is left", func() bool { return strings.Contains(h.call("storage_info", "images"), `"avail":0,`) })
 	h.refuses("the cluster is full", "vdisk_alloc", "vms", 101, "raw", nil, 1024)
-	h.call("vdisk_free", disk)
+	same(t, "error of the removal", h.try("vdisk_free", disk).Error, "") // It warns of the writes that did not fit.
+	same(t, "disks after the removal", h.disks(100), "[]")
 	s.atoll("trash", "purge", "--all", "--yes")
 	await(t, "a new disk fits", func() bool { return h.try("vdisk_alloc", "vms", 101, "raw", nil, 1024).Error == "" })
 }
