@@ -24,7 +24,7 @@ func TestProxmoxPackage(t *testing.T) {
 		sudo dpkg --force-depends --install plugin.deb
 		sudo systemctl start pve-guests atoll
 		sudo atoll volume create 'pve/vm-1-$x' 1M
-		sudo systemd-run --unit pvedaemon -E 'DISK=pve/vm-1-$x' sh -c 'atoll volume attach "$DISK" >/run/device; echo attached >/run/said; exec sleep infinity'`)
+		sudo systemd-run --unit pvedaemon -E 'DISK=pve/vm-1-$x' sh -c 'atoll volume attach "$DISK" --scope >/run/device; echo attached >/run/said; exec sleep infinity'`)
 	h.until("cat /run/said", "attached")
 	contains(t, h.run("sudo systemctl show --property After pve-guests"), "atoll.service")
 	h.run("sudo systemctl stop pvedaemon; sudo systemctl restart atoll; sudo dd if=/dev/zero of=$(cat /run/device) bs=4k count=1 oflag=direct,sync")

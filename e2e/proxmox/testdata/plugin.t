@@ -22,7 +22,7 @@ my $this_host = Atoll::Proxmox::Fence::this_host();
 
 my @space = (status => { usableTotalBytes => 100, usableFreeBytes => 30 });
 my @detach = ("volume detach $volume" => error('NOT_EXIST'));
-my $attach = "volume attach $volume --io-timeout 1000h";
+my $attach = "volume attach $volume --scope --io-timeout 1000h";
 
 # A file stands for the device, and this test's parent for the helper.
 my $device = { device => "$dir/device", pid => getppid, id => 'a1' };
@@ -164,7 +164,7 @@ subtest leftovers => sub {
 
 subtest snapshots => sub {
     my ($version, $map) = ("$volume\@pve-last", sub { $plugin->map_volume('vms', $scfg, $disk, taint('last')) });
-    my $attach_version = "volume attach $version --io-timeout 1000h";
+    my $attach_version = "volume attach $version --scope --io-timeout 1000h";
     my $versions = sub ($number) { ("versions $volume" => { versions => [{ name => 'pve-last', mediumId => 'm', number => $number, time => 't' }] }) };
     runs('snapshot', sub { $plugin->volume_snapshot($scfg, 'vms', $disk, taint('last')) }, "snapshot $version" => {});
     runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'last') }, @detach, attached_on(), "restore $version --discard" => {});

@@ -63,6 +63,7 @@ type AttachOptions struct {
 	Driver      string
 	ReadOnly    bool
 	foreground  bool
+	scope       bool
 
 	Exclusive bool          // no other machine may attach it writable meanwhile
 	Force     bool          // fence its other attachments
@@ -139,6 +140,7 @@ implies --exclusive unless the device is read-only.`,
 	cmd.Flags().StringVar(&o.Driver, "driver", DriverAny, "nbd (kernel driver), fuse (with a loop device) or any")
 	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines")
 	cmd.Flags().BoolVar(&o.Force, "force", false, forceUsage)
+	cmd.Flags().BoolVar(&o.scope, "scope", false, "keep the device when the systemd service or session that attached it ends")
 	client.DurationVar(cmd.Flags(), &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "how long requests wait for an unreachable volume before they fail")
 	cmd.Flags().IntVar(&o.sectorBytes, "sector-size", 0, "512 or 4096 (default 512, or 4096 if the volume has a GPT for that)")
 	cmd.Flags().BoolVar(&o.replayJournal, "replay-journal", false, "show a read-only file system as it is after recovery")
@@ -244,8 +246,10 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	if err := startHelper(args, attachLog(volume), &at); err != nil {
 		return at, fmt.Errorf("attach %s: %w", volume, err)
 	}
-	if err := moveToScope(at.PID, volume); err != nil {
-		at.Warnings = append(at.Warnings, fmt.Sprintf("%s may end with the service or session that attached it: %v", at.Device, err))
+	if o.scope {
+		if err := moveToScope(at.PID, volume); err != nil {
+			at.Warnings = append(at.Warnings, fmt.Sprintf("%s may end with the service or session that attached it: %v", at.Device, err))
+		}
 	}
 	for _, warning := range at.Warnings {
 		a.Hint("%s", warning)

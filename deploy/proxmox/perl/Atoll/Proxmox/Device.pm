@@ -56,7 +56,7 @@ sub attached_in ($directory) {
 # attach returns the path of a working device. It never fences another host.
 sub attach ($name) {
     my $lock = lock_device($name);
-    my @command = ('volume', 'attach', $name, '--io-timeout', $IO_TIMEOUT);
+    my @command = ('volume', 'attach', $name, '--scope', '--io-timeout', $IO_TIMEOUT);
     my $version = $name =~ /@/ ? version_id($name) : undef;
     my $device = atoll(\@command, allow => 'EXIST', seconds => $ATTACH_SECONDS);
     if (!$device && is_current($name, $version)) {
