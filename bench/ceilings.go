@@ -17,15 +17,17 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// manyCores is the number of cores that the servers of ceilings believe they have.
-const manyCores = 16
+// manyProcs is the GOMAXPROCS of the servers of ceilings. It is that of a machine with eight cores.
+const manyProcs = 16
 
 // ceilingRows are loads that one goroutine or mutex could limit. Their clients count databases.
 var ceilingRows = []workload{
 	{name: "volume write", pattern: "write", blockSize: piece, depth: 32},
 	{name: "volume read", pattern: "read", blockSize: piece, depth: 32},
-	{name: "SET", pattern: "set", clients: 1},
-	{name: "SET in 4 databases", pattern: "set", clients: 4},
+	{name: "SET", pattern: "set", depth: 1, clients: 1},
+	{name: "SET, 4 databases", pattern: "set", depth: 1, clients: 4},
+	{name: "SET pipelined", pattern: "set", depth: 16, clients: 1},
+	{name: "SET pipelined, 4 databases", pattern: "set", depth: 16, clients: 4},
 }
 
 // ceilings derives the rate at which the busiest goroutine or mutex of any server would fill one core.
@@ -43,7 +45,7 @@ func (r *comparison) deriveCeilings(ctx context.Context) (err error) {
 	var deployments []*deployment
 	for _, v := range r.binaries() {
 		l := v.layout(3, "--memory", "1G")
-		l.redis, l.env = true, []string{fmt.Sprint("GOMAXPROCS=", manyCores)}
+		l.redis, l.env = true, []string{fmt.Sprint("GOMAXPROCS=", manyProcs)}
 		d, err := r.keep(ctx, l)
 		if err != nil {
 			return err
@@ -168,7 +170,7 @@ func (r *comparison) loadForCeiling(ctx context.Context, d *deployment, row work
 	for i := range row.clients {
 		group.Go(func() error {
 			cmd := exec.CommandContext(running, "redis-benchmark", "-p", strconv.Itoa(port), "--dbnum", strconv.Itoa(i), "-c", "50", "-d", "64",
-				"-r", strconv.Itoa(r.keyCount()), "-n", "1000000000", "-t", row.pattern, "--csv")
+				"-r", strconv.Itoa(r.keyCount()), "-P", strconv.Itoa(row.depth), "-n", "1000000000", "-t", row.pattern, "--csv")
 			cmd.Stdout = io.Discard
 			if err := cmd.Run(); running.Err() == nil {
 				return fmt.Errorf("redis-benchmark ended early: %w", cmp.Or(err, io.EOF))

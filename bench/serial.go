@@ -23,6 +23,8 @@ const (
 	redisLoop = "resp.(*loop).lead"
 	// connectionMutex has one instance for each connection between servers, which also has a goroutine that sends.
 	connectionMutex = "wire s.writing"
+	// clientMutex has one instance for each Redis client, so it limits no server.
+	clientMutex = "resp w.mu"
 )
 
 // serialPart is work that only one core can do at a time: that of one goroutine, or that under one mutex.
@@ -94,6 +96,7 @@ func readSerialParts(events []byte, locks *heldLocks) (parts serialParts, err er
 				}
 			}
 		}
+		delete(held, clientMutex)
 		if root == "" { // The garbage collector and the scheduler spread over all cores.
 			continue
 		}
