@@ -105,15 +105,21 @@ func (b *Buffer) Release() {
 		return
 	}
 	if atoll.Invariants {
-		for i := range b.mem {
-			b.mem[i] = 0xDB
-		}
+		poison(b.mem)
 	}
 	if b.arena != nil {
 		b.arena.give(b)
 		return
 	}
 	pools[b.class].Put(b)
+}
+
+// poison overwrites released memory, so that a later use of it shows. It copies ranges, because the race detector
+// takes seconds to check megabytes of single stores, and a connection whose writer waits that long is given up.
+func poison(p []byte) {
+	for n := copy(p, "\xDB"); n < len(p); n *= 2 {
+		copy(p[n:], p[:n])
+	}
 }
 
 // Vec is an immutable list of slices over buffers, counted as a whole. It is
