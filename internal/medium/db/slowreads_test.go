@@ -132,6 +132,7 @@ func TestSlowWalkOverRemovedKeys(t *testing.T) {
 			}
 			return nil
 		})
+		synctest.Wait() // Virtual time would stand still if the sweeper waited for the turn, which is a mutex.
 		var want, have []string
 		mustUpdate(t, d, func(tx *Tx) error {
 			for i := range 1000 {
