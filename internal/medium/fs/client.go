@@ -227,7 +227,9 @@ func (c *Client) Peek(ctx context.Context, ino uint64, p []byte, off int64) (int
 
 func (c *Client) read(ctx context.Context, ino uint64, p []byte, off int64, keepAtime bool) (int, error) {
 	defer c.f.did(opRead, time.Now())
-	c.awaitWrites(ino)
+	if err := c.awaitWrites(ino); err != nil {
+		return 0, err
+	}
 	if err := c.f.enter(); err != nil {
 		return 0, err
 	}
@@ -364,7 +366,9 @@ func (c *Client) regular(ino, changed uint64) (*inode, error) {
 // attributes before the call.
 func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 	defer c.f.did(opSync, time.Now())
-	c.awaitWrites(ino)
+	if err := c.awaitWrites(ino); err != nil {
+		return err
+	}
 	if err := c.announce(); err != nil { // see Sync
 		return err
 	}

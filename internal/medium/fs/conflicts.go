@@ -62,7 +62,9 @@ func (c *Client) beginOn(inos ...uint64) error {
 		return err
 	}
 	for i := 0; i < len(inos) && err == nil; i++ {
-		c.revokeLeases(LeaseKey{Ino: inos[i]})
+		if err = c.revokeLeases(LeaseKey{Ino: inos[i]}); err != nil {
+			break
+		}
 		c.noteChange(inos[i])
 		if err = c.resolveChange(inos[i]); err == nil {
 			err = c.dependOn(inos[i])

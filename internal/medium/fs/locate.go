@@ -13,8 +13,7 @@ import (
 func (c *Client) Locate(ctx context.Context, ino uint64, r locate.Request, locator volume.Locator) locate.Piece {
 	f := c.f
 	defer f.did(opRead, time.Now())
-	c.awaitWrites(ino)
-	if f.enter() != nil {
+	if c.awaitWrites(ino) != nil || f.enter() != nil {
 		return locate.Piece{}
 	}
 	defer f.exit()

@@ -34,7 +34,9 @@ func (in *inode) object() Object {
 
 // Object returns the present state of an inode.
 func (c *Client) Object(ino uint64) (Object, error) {
-	c.awaitWrites(ino)
+	if err := c.awaitWrites(ino); err != nil {
+		return Object{}, err
+	}
 	if err := c.f.enter(); err != nil {
 		return Object{}, err
 	}
@@ -53,7 +55,9 @@ func (c *Client) Object(ino uint64) (Object, error) {
 // durable, so that a crash cannot take back what a reader has seen.
 func (c *Client) FindObject(parent uint64, name string) (Object, error) {
 	defer c.f.did(opLookup, time.Now())
-	c.awaitWritesTo(parent, name)
+	if err := c.awaitWritesTo(parent, name); err != nil {
+		return Object{}, err
+	}
 	f := c.f
 	if err := f.enter(); err != nil {
 		return Object{}, err
@@ -217,7 +221,9 @@ func (c *Client) Publish(ctx context.Context, ino uint64, label string, t Target
 	if err := c.buryTarget(t); err != nil {
 		return Object{}, err
 	}
-	c.revokeLeases(c.entryKeys(t.Dir, t.Name, true)...)
+	if err := c.revokeLeases(c.entryKeys(t.Dir, t.Name, true)...); err != nil {
+		return Object{}, err
+	}
 	if err := c.begin(); err != nil {
 		return Object{}, err
 	}

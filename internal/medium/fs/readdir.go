@@ -54,7 +54,9 @@ func (c *Client) ReadDir(ino, cookie uint64, fn func(e *Entry) bool) error {
 // ReadDirAttr is ReadDir with the attributes of each entry, which the client then
 // holds if fn returned true. "." and ".." have none. Attributes that cannot be read are an error.
 func (c *Client) ReadDirAttr(ino, cookie uint64, fn func(e *Entry, a *Attr) bool) error {
-	c.awaitWritesIn(ino)
+	if err := c.awaitWritesIn(ino); err != nil {
+		return err
+	}
 	var unread error
 	err := c.ReadDir(ino, cookie, func(e *Entry) bool {
 		if e.Cookie < firstCookie {

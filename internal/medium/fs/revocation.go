@@ -22,16 +22,15 @@ type lateRevocation struct {
 }
 
 // revokeLeases returns when no other client has a lease on the keys. None gets one for atoll.ReadLeaseQuiet.
-func (c *Client) revokeLeases(keys ...LeaseKey) {
+func (c *Client) revokeLeases(keys ...LeaseKey) error {
 	if t := &c.f.leases; t.used.Load() {
 		for !c.repeating() && t.othersInherit(c.id) { // A replayed change has revoked those before the crash.
 			<-time.After(recoveryPoll)
 		}
 		t.revoke(c.id, keys)
-		for _, key := range keys { // From here on, nobody else gets a write lease.
-			c.awaitWrites(key.Ino)
-		}
+		return c.awaitWritesOf(keys) // From here on, nobody else gets a write lease.
 	}
+	return nil
 }
 
 // RevokeAllLeases revokes every lease on an inode's attributes, for a change that the client's own kernel may overlook.
@@ -62,13 +61,13 @@ func (c *Client) entryKeys(dir uint64, name string, mustBeEmpty bool) []LeaseKey
 }
 
 // revokeForRename is revokeLeases for a rename, unless that is bound to fail.
-func (c *Client) revokeForRename(from, to LeaseKey, m *move) {
+func (c *Client) revokeForRename(from, to LeaseKey, m *move) error {
 	source, target := c.entryKeys(from.Ino, from.Name, m.empty), c.entryKeys(to.Ino, to.Name, !m.exchange)
 	nameTaken := m.noReplace && len(target) > 1
 	if source == nil || target == nil || nameTaken {
 		source, target = nil, nil
 	}
-	c.revokeLeases(append(source, target...)...)
+	return c.revokeLeases(append(source, target...)...)
 }
 
 func (t *leaseTable) hasOthers(id uint64) bool {

@@ -147,7 +147,9 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 	if dst > MaxFileSize-n {
 		return 0, ErrTooBig
 	}
-	c.awaitWrites(from)
+	if err := c.awaitWrites(from); err != nil {
+		return 0, err
+	}
 	a, err := c.attr(from)
 	if err != nil {
 		return 0, err

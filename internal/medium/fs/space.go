@@ -123,7 +123,9 @@ func (f *FS) zeroPart(ctx context.Context, in *inode, off, n int64) error {
 // Seek returns where the next data (or, with hole, the next hole) of a file begin
 // at or after off. ErrNoData beyond the end, and if there are no more data.
 func (c *Client) Seek(ino uint64, off int64, hole bool) (int64, error) {
-	c.awaitWrites(ino)
+	if err := c.awaitWrites(ino); err != nil {
+		return 0, err
+	}
 	f := c.f
 	in, err := f.enterInode(ino)
 	if err != nil {

@@ -214,7 +214,9 @@ func (c *Client) Lookup(parent uint64, name string) (Attr, error) {
 // Attr returns an inode's attributes.
 func (c *Client) Attr(ino uint64) (Attr, error) {
 	defer c.f.did(opAttr, time.Now())
-	c.awaitWrites(ino)
+	if err := c.awaitWrites(ino); err != nil {
+		return Attr{}, err
+	}
 	return c.attr(ino)
 }
 
@@ -265,7 +267,9 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 		m.Mode |= modeReg
 	}
 	noSpace := c.admitName(len(m.Target))
-	c.revokeLeases(LeaseKey{Ino: parent})
+	if err := c.revokeLeases(LeaseKey{Ino: parent}); err != nil {
+		return Attr{}, err
+	}
 	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -443,7 +447,9 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 		return Attr{}, err
 	}
 	noSpace := c.admitName(0)
-	c.revokeLeases(LeaseKey{Ino: parent}, LeaseKey{Ino: ino})
+	if err := c.revokeLeases(LeaseKey{Ino: parent}, LeaseKey{Ino: ino}); err != nil {
+		return Attr{}, err
+	}
 	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -574,7 +580,9 @@ func (c *Client) remove(parent uint64, name string, wantDir bool, allow func(*in
 	if len(name) > MaxName {
 		return ErrNameTooLong
 	}
-	c.revokeLeases(c.entryKeys(parent, name, true)...)
+	if err := c.revokeLeases(c.entryKeys(parent, name, true)...); err != nil {
+		return err
+	}
 	if err := c.begin(); err != nil {
 		return err
 	}
@@ -738,7 +746,9 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 func (c *Client) rename(parent uint64, name string, newParent uint64, newName string, m move) error {
 	defer c.settle()
 	f := c.f
-	c.revokeForRename(LeaseKey{parent, name}, LeaseKey{newParent, newName}, &m)
+	if err := c.revokeForRename(LeaseKey{parent, name}, LeaseKey{newParent, newName}, &m); err != nil {
+		return err
+	}
 	if err := c.begin(); err != nil {
 		return err
 	}

@@ -30,6 +30,9 @@ const (
 // errChangesAway says why a snapshot cannot be complete.
 var errChangesAway = fmt.Errorf("a mount that is cut off may have unsent writes; retry when it is back or has been given up: %w", atoll.ErrUnavailable)
 
+// errChangesLeft says that only the next opening can answer a call.
+var errChangesLeft = fmt.Errorf("wait for the writes of another mount: %w", atoll.ErrClosed)
+
 // writeLease is the record of a write lease. leaseTable.mu guards left and returned.
 type writeLease struct {
 	holder   *Client
@@ -41,13 +44,14 @@ type writeLease struct {
 }
 
 // LeaseWrites reports whether the client gets a write lease on a file that it has just created in a directory, and on
-// which it has a lease from LeaseCreated. There are none with quotas, where space is short, or beside a client
-// with the cache lease, whose kernel would not wait for them.
+// which it has a lease from LeaseCreated. There are none with quotas, where space or memory is short, while writes
+// wait for replicas, or beside a client with the cache lease, whose kernel would not wait for them.
 func (c *Client) LeaseWrites(dir, ino uint64) bool {
 	const margin = maxWriteLeases * WriteLeaseBytes
 	f, t, key := c.f, &c.f.leases, LeaseKey{Ino: ino}
 	hasSpace := !f.quotas.any.Load() && !f.dirty.stuck() && f.purse.has(margin) && f.vol.HasSpace(margin)
-	if !hasSpace || !c.Recoverable() || f.clients.lessee.Load() != nil {
+	hasMemory := f.dirty.bytes.Used()+f.purse.leased.Load()+WriteLeaseBytes <= f.dirty.most()
+	if !hasSpace || !hasMemory || f.vol.BelowMinimum() || !c.Recoverable() || f.clients.lessee.Load() != nil {
 		return false
 	}
 	defer f.updateClaim()
@@ -125,11 +129,12 @@ func (f *FS) endWriteLeases(due func(*writeLease) bool) {
 }
 
 // admitWrite is admit for a write, which also waits for memory. It reports whether the client's write lease has set
-// the space aside, so that the write must not be refused.
+// the space aside. Such a write must not be refused, and must not wait for memory, since its whole mount waits for it.
 func (c *Client) admitWrite(ctx context.Context, ino uint64, n int64) (prepaid bool, err error) {
 	f := c.f
-	prepaid = c.spendLeased(ino, n)
-	err = f.awaitMemory(ctx)
+	if prepaid = c.spendLeased(ino, n); !prepaid {
+		err = f.awaitMemory(ctx)
+	}
 	if err == nil && (!prepaid || f.vol.HasSpace(n)) {
 		err = f.admit(ctx, n)
 	}
@@ -155,24 +160,32 @@ func (c *Client) spendLeased(ino uint64, n int64) bool {
 }
 
 // awaitWrites returns when a file has all changes that another mount has reported as done, or when that mount has lost
-// them. The caller holds no lock. If the file system closes or fails meanwhile, the caller's next step finds out.
-func (c *Client) awaitWrites(ino uint64) {
-	c.awaitWriteLeases(func(l *writeLease) bool { return l.ino == ino })
+// them. The caller holds no lock. It fails if the changes can only reach the next opening.
+func (c *Client) awaitWrites(ino uint64) error {
+	return c.awaitWriteLeases(func(l *writeLease) bool { return l.ino == ino })
 }
 
 // awaitWritesIn is awaitWrites for all files of a directory.
-func (c *Client) awaitWritesIn(dir uint64) {
-	c.awaitWriteLeases(func(l *writeLease) bool { return l.dir == dir })
+func (c *Client) awaitWritesIn(dir uint64) error {
+	return c.awaitWriteLeases(func(l *writeLease) bool { return l.dir == dir })
 }
 
 // awaitWritesTo is awaitWrites for the file that a name means.
-func (c *Client) awaitWritesTo(dir uint64, name string) {
+func (c *Client) awaitWritesTo(dir uint64, name string) error {
 	if c.f.purse.leased.Load() == 0 {
-		return
+		return nil
 	}
-	for _, key := range c.entryKeys(dir, name, false) {
-		c.awaitWrites(key.Ino)
+	return c.awaitWritesOf(c.entryKeys(dir, name, false))
+}
+
+// awaitWritesOf is awaitWrites for the inodes of some keys.
+func (c *Client) awaitWritesOf(keys []LeaseKey) error {
+	for _, key := range keys {
+		if err := c.awaitWrites(key.Ino); err != nil {
+			return err
+		}
 	}
+	return nil
 }
 
 // awaitOthersWrites waits for the write leases of all other mounts. One that is cut off keeps its right to replay.
@@ -185,16 +198,22 @@ func (c *Client) awaitOthersWrites(ctx context.Context) error {
 	return nil
 }
 
-func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) {
+func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) error {
 	f := c.f
 	if c == f.trash.c || c.Recovering() { // The trash works within the holder's own calls, and a replay holds up the holder's.
-		return
+		return nil
 	}
 	for _, l := range f.writeLeases(wanted) {
-		if l.holder.id != c.id && f.awaitReturn(context.Background(), l) == errChangesAway {
+		if l.holder.id == c.id {
+			continue
+		}
+		if err := f.awaitReturn(context.Background(), l); err == errChangesAway {
 			l.holder.dropUnsent()
+		} else if err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
 // suspendWriteLeases waits for the end of all write leases. No new one is granted until resume, which the caller also
@@ -228,7 +247,8 @@ func (f *FS) writeLeases(wanted func(*writeLease) bool) (list []*writeLease) {
 	return list
 }
 
-// awaitReturn waits until a write lease has ended. It returns errChangesAway if that is overdue.
+// awaitReturn waits until a write lease has ended. It returns errChangesAway if that is overdue. A mount cannot come
+// back to an opening that is leaving, so that returns ErrClosed instead, and the mount keeps its token for the next.
 func (f *FS) awaitReturn(ctx context.Context, l *writeLease) error {
 	for !f.overdue(l) {
 		select {
@@ -238,9 +258,12 @@ func (f *FS) awaitReturn(ctx context.Context, l *writeLease) error {
 			return ctx.Err()
 		case <-time.After(writeLeasePoll):
 		}
-		if f.Ended() {
-			return atoll.ErrClosed
+		if f.Ended() || f.Leaving() && l.holder.isAbsent() {
+			return errChangesLeft
 		}
+	}
+	if f.Leaving() {
+		return errChangesLeft
 	}
 	return errChangesAway
 }

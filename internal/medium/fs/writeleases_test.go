@@ -203,3 +203,58 @@ func TestNoWriteLeaseBesideCacheLease(t *testing.T) {
 		}
 	})
 }
+
+// All later requests of the mount wait for such a write, also its reads.
+func TestLeasedWriteDoesNotWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		ino, _ := c.create(nil)
+		unwritten := r.dirty.most() + 1
+		r.dirty.bytes.Add(unwritten)
+		defer r.dirty.bytes.Add(-unwritten)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := c.Write(ctx, ino, make([]byte, WriteLeaseBytes), 0, false); err != nil {
+			t.Errorf("a write under the lease: %v", err)
+		}
+		if err := c.Write(ctx, ino, []byte{1}, WriteLeaseBytes, false); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a write beyond the lease: %v", err)
+		}
+		if _, leased := c.create(nil); leased {
+			t.Error("a write lease is granted although memory is full")
+		}
+	})
+}
+
+// The mount could not have come back to this primary, and the next one takes its replay.
+func TestStoppingPrimaryKeepsWriteLease(t *testing.T) {
+	ctx := context.Background()
+	for name, call := range map[string]func(c *Client, ino uint64) error{
+		"lookup": func(c *Client, _ uint64) error { _, err := c.Lookup(Root, "1"); return err },
+		"read":   func(c *Client, ino uint64) error { _, err := c.Read(ctx, ino, []byte{0}, 0); return err },
+		"seek":   func(c *Client, ino uint64) error { _, err := c.Seek(ino, 0, true); return err },
+		"object": func(c *Client, ino uint64) error { _, err := c.Object(ino); return err },
+		"find":   func(c *Client, _ uint64) error { _, err := c.FindObject(Root, "1"); return err },
+		"list": func(c *Client, _ uint64) error {
+			return c.ReadDirAttr(Root, 0, func(*Entry, *Attr) bool { return true })
+		},
+		"sync":   func(c *Client, ino uint64) error { return c.Fsync(ctx, ino) },
+		"copy":   func(c *Client, ino uint64) error { _, err := c.Copy(ctx, ino, 0, ino, 1, 1); return err },
+		"write":  func(c *Client, ino uint64) error { return c.Write(ctx, ino, []byte{1}, 0, false) },
+		"link":   func(c *Client, ino uint64) error { _, err := c.Link(ino, Root, "2"); return err },
+		"unlink": func(c *Client, _ uint64) error { return c.Unlink(Root, "1") },
+		"rename": func(c *Client, _ uint64) error { return c.Rename(Root, "1", Root, "2", 0) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, c := newCreator(t, nil)
+			ino, _ := c.create(nil)
+			other, begun := r.Attach(ClientOptions{}), time.Now()
+			c.Abandon()
+			r.closing.Store(true)
+			err := call(other, ino)
+			if took := time.Since(begun); !errors.Is(err, atoll.ErrClosed) || took >= atoll.LiveMountGrace || !c.Recoverable() {
+				t.Errorf("after %v a %s returns %v; the mount can recover: %t", took, name, err, c.Recoverable())
+			}
+		})
+	}
+}
