@@ -267,6 +267,7 @@ func (r *relay) ask(p []byte) {
 		}
 		r.trips.begin(p)
 		r.m.journal.asked(p)
+		r.behind.awaitSent()
 		if !r.startReplicaRead(p) {
 			_ = r.send(p) // answer tells
 		}

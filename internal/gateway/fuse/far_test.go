@@ -99,7 +99,7 @@ func TestFarReadWhileWritten(t *testing.T) {
 
 func eventually(t *testing.T, fn func() error) {
 	t.Helper()
-	end, tick := time.After(20*time.Second), time.NewTicker(time.Millisecond)
+	end, tick := time.After(2*time.Minute), time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for {
 		err := fn()

@@ -54,7 +54,7 @@ func (j *journal) plan() (list []*entry, exact bool) {
 		case kind == kindChanging && !answered:
 			changed[node] = math.MaxUint64
 		case kind == kindChanging:
-			changed[node] = max(changed[node], e.answeredAt)
+			changed[node] = max(changed[node], e.madeBy(at))
 		case kind == kindSyncing && answered && replyError(e.answer[:]) == 0 && node < hallID:
 			namesSynced, synced[node] = at, at
 			if node == gofuse.FUSE_ROOT_ID {
@@ -72,7 +72,7 @@ func (j *journal) plan() (list []*entry, exact bool) {
 		case e.state.Load() == entryAsked:
 		case replyError(e.answer[:]) != 0 && kind != kindLocking, node >= hallID,
 			kind == kindNaming && e.answeredAt <= namesSynced,
-			kind == kindChanging && e.answeredAt <= max(allSynced, synced[node]):
+			kind == kindChanging && e.madeBy(at) <= max(allSynced, synced[node]):
 			continue
 		}
 		if opcode(p) == opCopyRange && changed[nodeID(p)] > at && !safeCopies { // The source may be newer than what was copied.
@@ -81,6 +81,15 @@ func (j *journal) plan() (list []*entry, exact bool) {
 		list = append(list, e)
 	}
 	return list, true
+}
+
+// madeBy returns the position from which on all requests have seen the answered change at a position. The primary
+// starts none before an early change has succeeded, however late its answer arrives.
+func (e *entry) madeBy(at uint64) uint64 {
+	if isEarly(e.request()) {
+		return at + uint64(e.size)
+	}
+	return e.answeredAt
 }
 
 // replayable is like ticket, but also checks that the entries can be replayed. No request is recorded meanwhile.

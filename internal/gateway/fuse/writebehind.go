@@ -184,6 +184,14 @@ func (w *writeBehind) sendEarly(p []byte, record func([]byte)) (body []byte) {
 	return body
 }
 
+// awaitSent returns when the early requests in the journal have been sent, so that a later entry cannot overtake them.
+func (w *writeBehind) awaitSent() {
+	if !w.idle() {
+		w.sending.Lock()
+		defer w.sending.Unlock()
+	}
+}
+
 // giveBack returns the leases on some nodes.
 func (w *writeBehind) giveBack(due func(node uint64) bool) {
 	w.mu.Lock()

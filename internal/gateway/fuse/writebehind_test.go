@@ -210,7 +210,14 @@ func TestEarlyWriteHasItsSpace(t *testing.T) {
 	b := newBehind(t, newPrimary(t))
 	no(t, b.other.SetQuota(fs.Root, fs.Quota{Bytes: 1}))
 	b.deliver()
-	no(t, unix.Close(b.fd))
+	closed := make(chan error, 1)
+	go func() { closed <- unix.Close(b.fd) }()
+	select {
+	case err := <-closed:
+		no(t, err)
+	case <-b.Lost(): // The close would wait for a recovery.
+		t.Fatal("the primary has refused the write, and ended the connection")
+	}
 	b.wantChanges(b.p.f, "x")
 	err := withFile(b.Dir()+"/y", unix.O_WRONLY|unix.O_CREAT, changeNewFile)
 	if !errors.Is(err, unix.EDQUOT) {
@@ -280,4 +287,34 @@ func TestNewDirShowsAllNames(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+}
+
+// The journal has the sync before the primary has answered the changes that it covers.
+func TestReplayLeavesSyncedEarlyChanges(t *testing.T) {
+	b := newBehind(t, newPrimary(t))
+	b.stopCheckpoints()
+	b.stopCheckpoints = func() {}
+	synced := make(chan error, 1)
+	go func() { synced <- unix.Fsync(b.fd) }()
+	eventually(t, func() error {
+		b.journal.mu.Lock()
+		defer b.journal.mu.Unlock()
+		for _, r := range b.journal.open {
+			if r.op == opFsync {
+				return nil
+			}
+		}
+		return errors.New("the journal lacks the sync")
+	})
+	b.deliver()
+	no(t, <-synced)
+	b.lose()
+	var replayed recorder
+	if _, err := b.paused.journal.replay(&replayed, nil); err != nil || len(replayed) > 0 {
+		t.Errorf("replayed the requests %v: %v", replayed, err)
+	}
+	b.p.crash()
+	no(t, b.reconnect())
+	b.wantChanges(b.p.f, "x")
+	no(t, unix.Close(b.fd))
 }
