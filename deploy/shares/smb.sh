@@ -5,6 +5,8 @@ programs=(smbd) default_port=445 mount_flags=gmt_versions
 # shellcheck source=/dev/null
 source "$here/mount.sh"
 
+[[ ! ${name,,} =~ ^(globals?|homes|printers)$ ]] || refuse "Samba reserves this name; choose another, and set MEDIUM=$name"
+
 start() {
   render smb.conf name address port clients dir files
   mkdir -p "$dir"/{lock,state,cache,rpc}

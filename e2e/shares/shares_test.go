@@ -165,6 +165,7 @@ func checkRefusals(server *host) {
 	} {
 		server.fails("env "+settings+" bash /usr/share/atoll/shares/share.sh nfs mistake", cause)
 	}
+	server.fails("bash /usr/share/atoll/shares/share.sh smb Homes", "Samba reserves this name")
 }
 
 func checkPreviousVersions(server, client *host) {
