@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
@@ -64,13 +65,15 @@ func TestRoundsDeferClientsThatWaited(t *testing.T) {
 	clients, monitor := crowd(c, n), c.another()
 	monitor.want("+OK", "MONITOR")
 	s.server.SetRoundBudget(0)
-	tx := s.get("db0").Enter()
+	leave := sync.OnceValue(s.get("db0").Enter().Leave)
+	defer leave()
 	for _, each := range clients {
 		each.send("HGETALL", "h")
 	}
 	awaitCondition(t, "all wait", func() bool { return s.server.Away() == n })
-	release := s.server.Block()
-	tx.Leave()
+	release := sync.OnceFunc(s.server.Block())
+	defer release()
+	leave()
 	awaitCondition(t, "all are back", func() bool { return s.server.Posted() >= n })
 	c.send("PING")
 	release()

@@ -155,18 +155,21 @@ func TestBlockedCommandStartsOverInOrder(t *testing.T) {
 	other.want("+PONG", "PING")
 	s.server.SetSlices(0)
 	synced := make(chan struct{})
-	pause := func() { <-synced }
+	pause, resume := func() { <-synced }, sync.OnceFunc(func() { close(synced) })
+	defer resume()
 	s.pause.Store(&pause)
+	s.server.WarmUp()
 	release := s.server.Block()                                                    // Both requests fall into one round.
 	_, _ = io.WriteString(consumer, "BLMPOP 0 1 jobs LEFT COUNT 1000\r\nPING\r\n") // The read fails too.
 	producer.send("RENAME", "l", "jobs")
 	release()
+	awaitCondition(t, "the consumer to be told to start over", func() bool { return s.server.StartingOver() > 0 })
 	other.want("+PONG", "PING")
 	other.want("+PONG", "PING")
 	if waiting := s.server.StartingOver(); waiting != 1 {
 		t.Errorf("%d clients wait for the end of their round before they start over", waiting)
 	}
-	close(synced)
+	resume()
 	producer.hears("+OK")
 	if first, second := consumer.reply(false), consumer.reply(false); strings.Count(first, value) != n || second != "+PONG" {
 		t.Errorf("the replies are %.20s and %.20s", first, second)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"runtime/debug"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -19,19 +20,26 @@ func TestFaultAtStartOfTurnEndsOnlyTheConnection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer d.Close(context.Background())
-	tx := d.Enter() // All turns have the same Tx.
-	tx.Leave()
+	until := func(what string, done func() bool) { // The sweeper may have the database.
+		for deadline := time.Now().Add(time.Minute); !done(); {
+			if time.Now().After(deadline) {
+				t.Fatal("still waiting for " + what)
+			}
+		}
+	}
 
 	l := loopWithLateThread(&narrowSocket{})
 	c := &conn{l: l}
 	turn := &turn{o: &opened{Database: Database{DB: d}}, conns: []*conn{c}}
-	for turn.fault == nil { // The sweeper may have the database.
-		turn.run(l)
-	}
-	defer tx.Leave() // The fault has left the database locked.
+	until("the fault", func() bool { turn.run(l); return turn.fault != nil })
 	turn.report(l)
 	if turn.finishLast(l); !c.closed {
 		t.Error("the connection is open")
+	}
+	var tx *db.Tx
+	until("the next turn", func() bool { tx = d.TryEnter(); return tx != nil })
+	tx.Leave()
+	if err := d.Close(context.Background()); err != nil {
+		t.Error(err)
 	}
 }

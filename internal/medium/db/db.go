@@ -132,11 +132,18 @@ func (db *DB) spinForTurn() bool {
 	return false
 }
 
-func (db *DB) entered(impatient bool) *Tx {
+// entered begins a turn whose lock is held. After a panic it ends the turn, because the caller has no Tx to do that with.
+func (db *DB) entered(impatient bool) (begun *Tx) {
 	if db.longTurn.Load() {
 		db.longTurn.Store(false)
 	}
 	tx := &db.tx
+	defer func() {
+		if begun == nil {
+			tx.Spoil()
+			tx.Leave()
+		}
+	}()
 	tx.now, tx.impatient = db.clock(), impatient
 	tx.Unit()
 	return tx
