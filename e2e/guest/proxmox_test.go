@@ -273,7 +273,12 @@ func pveFullCluster(t *testing.T, l *lab, sources string) {
 	s.args = []string{"--disk-limit", "128M", "--spare", "0", "--redis", "none"}
 	s.start()
 	h := newPVECluster(t, l, sources, s).hosts[0]
-	disk := h.alloc(100, 1<<20)
+	disk, target := h.alloc(100, 1<<20), h.alloc(102, 1<<20)
+	copyAndFinish := func() pveAnswer {
+		check(t, os.WriteFile(h.activate(target, nil), bytes.Repeat([]byte{2}, 8<<20), 0))
+		return h.try("finish_copy", target)
+	}
+	same(t, "error of a copy that fits", copyAndFinish().Error, "")
 	f, err := os.OpenFile(h.activate(disk, nil), os.O_WRONLY|syscall.O_SYNC, 0)
 	check(t, err)
 	defer f.Close()
@@ -284,6 +289,10 @@ func pveFullCluster(t *testing.T, l *lab, sources string) {
 	f.Close()
 	await(t, "no space is left", func() bool { return strings.Contains(h.call("storage_info", "images"), `"avail":0,`) })
 	h.refuses("the cluster is full", "vdisk_alloc", "vms", 101, "raw", nil, 1024)
+	if reply := copyAndFinish(); reply.Error == "" || !strings.Contains(reply.Warnings, "lacks writes") {
+		t.Errorf("a copy that does not fit ends with %+v", reply)
+	}
+	same(t, "error of removing the copy", h.try("vdisk_free", target).Error, "")
 	same(t, "error of the removal", h.try("vdisk_free", disk).Error, "") // It warns of the writes that did not fit.
 	same(t, "disks after the removal", h.disks(100), "[]")
 	s.atoll("trash", "purge", "--all", "--yes")

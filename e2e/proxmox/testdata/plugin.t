@@ -47,6 +47,11 @@ sub attached_on (@hosts) {
     return ("volume info $volume" => { attachments => [map { { host => $_, id => 'a1' } } @hosts] });
 }
 
+# gone_with is a detachment whose helper ends with an error.
+sub gone_with ($message) {
+    return ("volume detach $volume" => sub (%io) { put("$dir/run/records/$volume", '0 a1'); error('IO', "detach $volume: $message")->(%io) });
+}
+
 sub entry ($path, $kind = 'volume') {
     return { path => $path, kind => $kind, sizeBytes => 4096, created => '1970-02-01T01:02:03.5Z' };
 }
@@ -139,7 +144,37 @@ subtest flushing => sub {
     is($syncs, 1, 'a copied disk is flushed');
     runs('snapshot', sub { $plugin->volume_snapshot($scfg, 'vms', $disk, 'a') },
         "snapshot $volume\@pve-a" => sub (%) { is($syncs, 2, 'a flush precedes the snapshot'); 0 });
+    for my $case (['<', 3, 'a reader does not keep a copy from being flushed'], ['+<', 3, "a running guest's disk is not flushed"]) {
+        my $user = opened($device->{device}, $case->[0]);
+        runs('the size', sub { $plugin->volume_size_info($scfg, 'vms', $disk) }, "volume info $volume" => entry($volume));
+        is($syncs, $case->[1], $case->[2]);
+    }
     runs('deactivation', \&deactivate, @detach);
+};
+
+subtest 'lost writes' => sub {
+    my $warnings = '';
+    local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
+    local *IO::Handle::sync = sub (@) { 0 };
+    runs('activation', \&activate, $attach => $device);
+    fails('lacks writes', sub { $plugin->volume_size_info($scfg, 'vms', $disk) });
+    my $size = $plugin->volume_size_info($scfg, 'vms', $disk);
+    like($warnings, qr/lacks writes/, "the task's log has the cause");
+    fails('lacks writes', $_) for sub { "size=$size" }, sub { int $size }, sub { $size / 1024 }, sub { !!$size };
+    runs('deactivation', \&deactivate, @detach);
+
+    my @failed = gone_with('flush volume: no space; the device is gone, but volume still counts as attached');
+    my $template = sub { $plugin->create_base('vms', $scfg, $disk) };
+    for my $call (\&deactivate, $template) {
+        runs('activation', \&activate, $attach => $device);
+        fails('flush volume', $call, @failed);
+        ok(!-l $plugin->filesystem_path($scfg, $disk), 'the link is gone');
+    }
+    runs('activation', \&activate, $attach => $device);
+    runs('activation after a fence', \&activate, $attach => error('EXIST'), attached_on(), @failed, $attach => $device);
+    runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'a') }, @failed, attached_on(), "restore $volume\@pve-a --discard" => {});
+    runs('activation', \&activate, $attach => $device);
+    runs('removal', \&free, @failed, attached_on(), "rm $volume" => {});
 };
 
 subtest leftovers => sub {
@@ -208,9 +243,8 @@ subtest records => sub {
     my $warnings = '';
     local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
     runs('activation', \&activate, $attach => $device);
-    runs('deactivation in an outage', \&deactivate,
-        "volume detach $volume" => sub (%io) { put("$dir/run/records/$volume", '0 a1'); error('TIMEOUT', 'still counts')->(%io) });
-    is($warnings, "Atoll: still counts\n", 'the warning');
+    runs('deactivation in an outage', \&deactivate, gone_with('the device is gone, but it still counts'));
+    is($warnings, "Atoll: detach $volume: the device is gone, but it still counts\n", 'the warning');
     runs('the next activation', $start, @space, 'volume ls' => { volumes => [] });
 };
 

@@ -21,9 +21,17 @@ use PVE::API2::Storage::Config ();
 local $ENV{PATH} = '/usr/sbin:/usr/bin:/sbin:/bin';
 ($PVE::Cluster::DIR) = $ARGV[0] =~ /(.*)/;
 
+# finish_copy does what qemu-server does between filling a disk and removing its source.
+sub finish_copy ($volid) {
+    my $size = eval { PVE::Storage::volume_size_info(PVE::Storage::config(), $volid, 10) };
+    my $format = { size => { type => 'string', format => 'disk-size', optional => 1 } };
+    return PVE::JSONSchema::print_property_string({ defined $size ? (size => $size) : () }, $format);
+}
+
 # "add" is what "pvesm add" calls. Streams are files here.
 sub call ($function, @args) {
     return PVE::API2::Storage::Config->create(@args) if $function eq 'add';
+    return finish_copy(@args) if $function eq 'finish_copy';
     my $mode = { volume_export => '>', volume_import => '<' }->{$function};
     if ($mode) {
         my ($file) = shift(@args) =~ /(.*)/;

@@ -7,7 +7,7 @@ package Atoll::Proxmox::Device;
 
 use v5.36;
 
-use Fcntl qw(:flock O_RDONLY SEEK_END);
+use Fcntl qw(:flock O_RDONLY SEEK_END S_IWUSR);
 use File::Basename qw(dirname);
 use File::Glob qw(bsd_glob);
 use File::Path qw(make_path);
@@ -65,7 +65,7 @@ sub attach ($name) {
         return path($name);
     }
     if (!$device) {
-        detach_locked($name);
+        detach_locked($name, discard => 1);
         $device = atoll(\@command, seconds => $ATTACH_SECONDS);
     }
     warn "Atoll: $_\n" for @{ $device->{warnings} // [] };
@@ -73,10 +73,11 @@ sub attach ($name) {
     return path($name);
 }
 
-# detach removes a device if there is one, unless a program uses it.
-sub detach ($name) {
+# detach removes a device if there is one, unless a program uses it. It also dies if the device has
+# gone without its last writes, unless the option "discard" says that nobody needs them.
+sub detach ($name, %options) {
     my $lock = lock_device($name);
-    return detach_locked($name);
+    return detach_locked($name, %options);
 }
 
 # detach_if_idle removes a device that has not been activated lately, and that no program has open.
@@ -109,8 +110,14 @@ sub await_size ($name, $bytes) {
 # last close, but the helper keeps this one open.
 sub flush ($name) {
     return if !is_attached($name);
-    open_device($name, O_RDONLY)->sync or fail("cannot flush the device of $name: $!");
+    open_device($name, O_RDONLY)->sync or fail("$name lacks writes that could not be stored ($!); is the cluster or a quota full?");
     return;
+}
+
+# flush_if_closed leaves a device to the program that writes to it, since a flush waits for as long as a guest would.
+sub flush_if_closed ($name) {
+    return if any { ((lstat $_)[2] // 0) & S_IWUSR } descriptors($name);
+    return flush($name);
 }
 
 sub size ($name) {
@@ -131,32 +138,37 @@ sub lock_device ($name) {
     return $lock;
 }
 
-sub detach_locked ($name) {
+sub detach_locked ($name, %options) {
     # Proxmox counts on a refusal here, for example while a second task clones the same disk.
     my $user;
     poll($WAIT_SECONDS{close}, sub { !($user = find_user($name)) })
         or fail("$name is still in use on this host, by $user");
     my $was_attached = is_attached($name);
-    if (!eval { atoll(['volume', 'detach', $name], allow => 'NOT_EXIST'); 1 }) {
-        my $error = $@;
-        die $error if !$was_attached || is_attached($name);
-
-        # The device is gone, but during an outage the cluster may not have heard of that.
-        warn $error;
-        unlink checked_file(dirname($name));
-    }
+    my $error = eval { atoll(['volume', 'detach', $name], allow => 'NOT_EXIST'); 1 } ? '' : $@;
+    die $error if $error && (!$was_attached || is_attached($name));
     unlink path($name), file_in('records', $name);
+    return if !$error;
+
+    # The device is gone, but during an outage the cluster may not have heard of that. A failed flush comes first in the error.
+    unlink checked_file(dirname($name));
+    die $error if !$options{discard} && $error !~ /\AAtoll: detach \S+ the device is gone, but/;
+    warn $error;
     return;
 }
 
 # find_user describes a process that has the device open, apart from its helper.
 sub find_user ($name) {
+    my ($file) = descriptors($name);
+    my ($pid) = ($file // '') =~ /(\d+)/ or return;
+    return "process $pid (" . read_line("/proc/$pid/comm") . ')';
+}
+
+# descriptors returns the device's links in /proc, apart from its helper's. Their modes say how they were opened.
+sub descriptors ($name) {
     my ($helper) = read_record($name);
     my $device = readlink path($name);
     return if !$helper || !$device;
-    my $file = first { !m{\A/proc/$helper/} && (readlink($_) // '') eq $device } bsd_glob('/proc/[0-9]*/fd/*');
-    my ($pid) = ($file // '') =~ /(\d+)/ or return;
-    return "process $pid (" . read_line("/proc/$pid/comm") . ')';
+    return grep { !m{\A/proc/$helper/} && (readlink($_) // '') eq $device } bsd_glob('/proc/[0-9]*/fd/*');
 }
 
 # is_current reports whether the device still leads to what has that name now. It may have been

@@ -36,9 +36,9 @@ sub hosts_to_fence ($volume) {
     return @hosts;
 }
 
-# release leaves a volume without writable devices, or dies and fences nothing.
-sub release ($volume) {
-    Atoll::Proxmox::Device::detach($volume);
+# release leaves a volume without writable devices, or dies and fences nothing. Its options are those of detach.
+sub release ($volume, %options) {
+    Atoll::Proxmox::Device::detach($volume, %options);
     fence($volume, $_) for hosts_to_fence($volume);
     return;
 }

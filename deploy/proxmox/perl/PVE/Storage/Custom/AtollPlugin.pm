@@ -15,6 +15,7 @@ use Time::Local qw(timegm_modern);
 
 use Atoll::Proxmox::Command qw(atoll fail);
 use Atoll::Proxmox::Device ();
+use Atoll::Proxmox::FailedSize ();
 use Atoll::Proxmox::Fence ();
 use Atoll::Proxmox::Stream ();
 use PVE::Cluster ();
@@ -178,11 +179,13 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 }
 
 sub volume_size_info ($class, $scfg, $storeid, $volname, $timeout = undef, @) {
-    my $info = atoll(['volume', 'info', volume_name($scfg, $volname)], seconds => number($timeout || $QUERY_SECONDS));
-
-    # Proxmox fills a new disk with "qemu-img convert", which never flushes, and then calls only this.
-    eval { Atoll::Proxmox::Device::flush(volume_name($scfg, $volname)); 1 } or warn $@;
-    my %usage = usage($info);
+    my $volume = volume_name($scfg, $volname);
+    if (my $error = failure_of(sub { Atoll::Proxmox::Device::flush_if_closed($volume) })) {
+        die $error if wantarray;
+        warn $error;
+        return Atoll::Proxmox::FailedSize->new($error);
+    }
+    my %usage = usage(atoll(['volume', 'info', $volume], seconds => number($timeout || $QUERY_SECONDS)));
     return wantarray ? ($usage{size}, 'raw', $usage{used} // 0, undef, $usage{ctime}) : $usage{size};
 }
 
@@ -230,7 +233,7 @@ sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
 
 # The volume goes into the trash with its snapshots, which Proxmox does not delete first.
 sub free_image ($class, $storeid, $scfg, $volname, @) {
-    atoll(['rm', release_with_snapshots($scfg, $volname)]);
+    atoll(['rm', release_with_snapshots($scfg, $volname, discard => 1)]);
     return;
 }
 
@@ -257,10 +260,10 @@ sub volume_has_feature ($class, $scfg, $feature, $storeid, $volname, $snapname =
 }
 
 # release_with_snapshots frees a disk's name of its devices, and returns the volume.
-sub release_with_snapshots ($scfg, $volname) {
+sub release_with_snapshots ($scfg, $volname, %options) {
     my $volume = volume_name($scfg, $volname);
     Atoll::Proxmox::Device::detach($_) for Atoll::Proxmox::Device::attached_versions($volume);
-    Atoll::Proxmox::Fence::release($volume);
+    Atoll::Proxmox::Fence::release($volume, %options);
     return $volume;
 }
 
@@ -311,7 +314,7 @@ sub volume_rollback_is_possible ($class, $scfg, $storeid, $volname, $snapname, @
 # Without --discard, each rollback would leave a version that Proxmox cannot see.
 sub volume_snapshot_rollback ($class, $scfg, $storeid, $volname, $snapname, @) {
     my $version = snapshot_name($scfg, $volname, $snapname);
-    Atoll::Proxmox::Fence::release(volume_name($scfg, $volname));
+    Atoll::Proxmox::Fence::release(volume_name($scfg, $volname), discard => 1);
     atoll(['restore', $version, '--discard']);
     return;
 }
@@ -388,7 +391,7 @@ sub volume_import ($class, $scfg, $storeid, $stream, $volname, $format, $snapnam
 
     # The kernel's NBD driver reports a full cluster as an I/O error.
     $error = failure_of(\&require_space) || $error;
-    my $cleanup = failure_of(sub { atoll(['rm', release_with_snapshots($scfg, $name), '--now', '--yes']) });
+    my $cleanup = failure_of(sub { atoll(['rm', release_with_snapshots($scfg, $name, discard => 1), '--now', '--yes']) });
     warn $cleanup if $cleanup;
     die $error;
 }
