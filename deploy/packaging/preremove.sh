@@ -3,6 +3,14 @@
 set -e
 case $1 in
 remove | 0)
+  # A share would mount or attach its medium again.
+  if [ -d /run/systemd/system ]; then
+    shares=$(systemctl list-units --plain --no-legend --state=active,activating 'atoll-nfs@*' 'atoll-smb@*' 'atoll-iscsi@*' | cut -d ' ' -f 1)
+    if [ -n "$shares" ]; then
+      printf 'Atoll runs shares on this machine:\n%s\nRun "systemctl disable --now UNIT" for each first.\n' "$shares" >&2
+      exit 1
+    fi
+  fi
   # Without a server these would hang and lose unflushed writes, and no program would be left to end them.
   used=$(
     grep -s ' fuse\.atoll ' /proc/self/mounts | cut -d ' ' -f 2

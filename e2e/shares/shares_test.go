@@ -2,6 +2,7 @@ package shares_test
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -166,6 +167,9 @@ func checkRefusals(server *host) {
 		server.fails("env "+settings+" bash /usr/share/atoll/shares/share.sh nfs mistake", cause)
 	}
 	server.fails("bash /usr/share/atoll/shares/share.sh smb Homes", "Samba reserves this name")
+	removal, err := os.ReadFile("../../deploy/packaging/preremove.sh")
+	must(server.t, err)
+	server.fails("set -- remove\n"+string(removal), "atoll-iscsi@disk1.service\natoll-nfs@photos.service\natoll-smb@docs.service\n")
 }
 
 func checkPreviousVersions(server, client *host) {
