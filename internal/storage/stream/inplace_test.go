@@ -73,6 +73,7 @@ func TestLateDiskKeepsItsLoan(t *testing.T) {
 		}
 		clear(buf.Bytes())
 		time.Sleep(time.Hour)
+		synctest.Wait() // A sleep alone does not order the late read before what follows.
 		if bytes.Contains(buf.Bytes(), []byte{0xEE}) {
 			t.Error("the late read has changed the result")
 		}
