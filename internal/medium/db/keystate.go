@@ -25,7 +25,7 @@ func (tx *Tx) State(name []byte) KeyState {
 	s := KeyState{version: tx.Version(None, name), seed: maphash.MakeSeed()}
 	s.groups = tx.groupSum(name, s.seed)
 	if w, others := tx.hashAndOthers(name); w != nil && w.times.count > 0 {
-		s.id, s.expire, s.others = w.id, w.expire, others
+		s.id, s.expire, s.others = tx.wear.origin(w.id), w.expire, others
 		s.sums = tx.fieldSums(w, s.seed)
 	}
 	return s
@@ -49,7 +49,7 @@ func (tx *Tx) Unchanged(name []byte, s KeyState) bool {
 	if w == nil {
 		return len(living) == 0
 	}
-	return w.id == s.id && w.expire == s.expire && maps.Equal(living, tx.fieldSums(w, s.seed))
+	return tx.wear.origin(w.id) == s.id && w.expire == s.expire && maps.Equal(living, tx.fieldSums(w, s.seed))
 }
 
 // groupSum returns a checksum of a stream's groups, consumers and pending entries, or 0 if a name has none. It leaves

@@ -1,6 +1,9 @@
 package db
 
-import "bytes"
+import (
+	"bytes"
+	"cmp"
+)
 
 // Tombstones between the elements of a collection slow its walks until Pebble compacts them, and gaps help only at the
 // ends of a walk. So a small collection moves to a new id once its walks have wasted about what that costs. The move is
@@ -23,6 +26,20 @@ const (
 type wear struct {
 	of  map[uint64]waste // It is by id, and nil but in turns of a database that can change.
 	due []rewrite
+
+	// origins maps the id of a hash that has moved to its first. If it overflows, such hashes seem to have been replaced.
+	origins map[uint64]uint64
+}
+
+// origin returns an id that a hash keeps when it moves.
+func (w *wear) origin(id uint64) uint64 { return cmp.Or(w.origins[id], id) }
+
+func (w *wear) noteMove(from, to uint64) {
+	origin := w.origin(from)
+	if delete(w.origins, from); w.origins == nil || len(w.origins) == maxWorn {
+		w.origins = map[uint64]uint64{}
+	}
+	w.origins[to] = origin
 }
 
 type waste struct {
@@ -104,6 +121,9 @@ func (tx *Tx) rewriteRow(r *rec) {
 	tx.litter(w.id, w.kind, w.count+w.groups())
 	if w.times.count > 0 {
 		tx.litter(w.timesID(), ZSet, w.times.count)
+	}
+	if w.kind == Hash {
+		tx.wear.noteMove(w.id, id)
 	}
 	w.id = id
 	tx.touch(r)

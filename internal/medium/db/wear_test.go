@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 )
 
@@ -253,5 +254,46 @@ func TestOneRewriteForEachUnit(t *testing.T) {
 		if moved != unit {
 			t.Fatalf("%d collections have moved after %d units", moved, unit)
 		}
+	}
+}
+
+// A hash that moves to a new id while its fields expire has not been replaced.
+func TestKeyStateOutlastsRewrites(t *testing.T) {
+	var now atomic.Int64
+	now.Store(1000)
+	d, err := OpenMemory(Options{Clock: now.Load})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close(t.Context())
+	h, large := []byte("h"), Raw(make([]byte, 1000))
+	mustUpdate(t, d, func(tx *Tx) (err error) {
+		for i := int64(0); i < 200 && err == nil; i++ {
+			_, err = tx.HSetUntil(h, fmt.Append(nil, i), large, 2000+i)
+		}
+		return err
+	})
+	var states []KeyState
+	for i := range int64(3) {
+		var id uint64
+		mustUpdate(t, d, func(tx *Tx) error {
+			states = append(states, tx.State(h))
+			id = tx.one(Hash, h).row.id
+			tx.wear.of[id] = waste{steps: 1 << 20}
+			return nil
+		})
+		now.Store(2001 + i)
+		mustUpdate(t, d, func(tx *Tx) error { tx.Exists(Hash, h); return nil }) // This removes a field.
+		mustUpdate(t, d, func(tx *Tx) error {
+			if tx.one(Hash, h).row.id == id {
+				t.Error("the hash has not moved")
+			}
+			for _, state := range states {
+				if !tx.Unchanged(h, state) {
+					t.Errorf("the hash has changed by move %d", i)
+				}
+			}
+			return nil
+		})
 	}
 }
