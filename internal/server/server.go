@@ -371,6 +371,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	peers := wire.NewPeers(wire.PeersOptions{
 		Net: s.self.Net, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
 		Stripes: s.opts.Machine.Stripes, StripeBytes: s.opts.Machine.StripeBytes, StripeRate: s.opts.Machine.StripeRate,
+		StripeMemory: s.memory.Share(budget.Stripes),
 	})
 	s.wirePeers = peers
 	s.onStop(peers.Close)
@@ -385,7 +386,8 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.newDisks()
 	data := wire.Serve(wire.ServerOptions{
 		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Forward: s.nodes.Remote, Log: s.log, Metrics: s.metrics.wire,
-		Memory: s.memory.Share(budget.Forwarding), RequestMemory: s.memory.Share(budget.Replication), Stripes: s.opts.Machine.Stripes,
+		Memory: s.memory.Share(budget.Forwarding), RequestMemory: s.memory.Share(budget.Replication),
+		Stripes: s.opts.Machine.Stripes, StripeMemory: s.memory.Share(budget.Stripes),
 	})
 	s.onStop(data.Close)
 	return nil

@@ -42,6 +42,7 @@ const (
 	NBDShared     Name = "nbd-shared"
 	MiMeiListings Name = "mimei-listings"
 	Compactions   Name = "compactions"
+	Stripes       Name = "stripes"
 )
 
 type kind int
@@ -100,6 +101,7 @@ func table() []row {
 		{NBDShared, cache, 10},     // This covers memory that local clients read from. Without it they use their sockets.
 		{MiMeiListings, cache, 10}, // This covers entries that MFReaddir has not returned yet.
 		{Compactions, cache, 15},   // This covers the buffers of Pebble's compactions, which wait for it.
+		{Stripes, cache, 10},       // This covers further connections between servers, which work without them.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

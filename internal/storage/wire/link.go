@@ -50,6 +50,7 @@ type linkOptions struct {
 	metrics *Metrics
 
 	stripes, stripeBytes, stripeRate int
+	striping                         *allowance
 }
 
 // link is the client's end for one address. It has at most one connection,

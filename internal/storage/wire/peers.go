@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
 )
 
@@ -23,12 +24,16 @@ type PeersOptions struct {
 	Stripes     int // Each connection opens up to this many stripes once it carries large payloads (L10).
 	StripeBytes int // A payload of this many bytes, in whole blocks, is large. The default is 64 KiB.
 	StripeRate  int // Stripes are used from so many bytes a second, or always if it is negative. The default is 160 MiB/s.
+	// StripeMemory counts and limits the buffers of stripes. It may be nil.
+	StripeMemory *budget.Share
 }
 
 // Peers shares connections among the clients of many nodes: all that live behind
 // one address use the same. Methods may be called concurrently.
 type Peers struct {
-	o  PeersOptions
+	o        PeersOptions
+	striping *allowance // It counts the buffers of the open stripes.
+
 	mu struct {
 		sync.Mutex // guards the fields below
 		addrs      map[string]*peer
@@ -46,7 +51,7 @@ type peer struct {
 
 // NewPeers returns an empty Peers. It does not connect to anything.
 func NewPeers(o PeersOptions) *Peers {
-	p := &Peers{o: o}
+	p := &Peers{o: o, striping: stripeAllowance(o.StripeMemory)}
 	p.mu.addrs = make(map[string]*peer)
 	return p
 }
@@ -72,7 +77,7 @@ func (p *Peers) Client(addr string, node atoll.NodeID, incarnation atoll.UUID) *
 func (p *Peers) newLink(addr string) *link {
 	l := newLink(linkOptions{
 		net: p.o.Net, addr: addr, tls: p.o.TLS, cluster: p.o.Cluster, process: p.o.Process,
-		log: p.o.Log, metrics: p.o.Metrics,
+		log: p.o.Log, metrics: p.o.Metrics, striping: p.striping,
 		stripes: min(p.o.Stripes, maxStripes), stripeBytes: cmp.Or(p.o.StripeBytes, defaultStripeBytes),
 		stripeRate: cmp.Or(p.o.StripeRate, defaultStripeRate),
 	})

@@ -31,6 +31,8 @@ type ServerOptions struct {
 	Memory *budget.Share
 	// RequestMemory is what the connections are offered together (L9). If it is nil, only their windows limit them.
 	RequestMemory *budget.Share
+	// StripeMemory counts and limits the buffers of stripes. It may be nil.
+	StripeMemory *budget.Share
 
 	Window   int           // bytes outstanding per connection; 0 = 64 MiB
 	Requests int           // requests outstanding per connection; 0 = 1024
@@ -85,6 +87,7 @@ type Server struct {
 
 	batches    assembler
 	forwarding *allowance // It counts the parts that are queued for other servers, or being written.
+	striping   *allowance // It counts the buffers of the open stripes.
 
 	requests *budget.Part // It counts what the sessions had outstanding when the watcher last looked.
 	busy     atomic.Int64 // This many sessions have had large requests lately.
@@ -105,6 +108,7 @@ func Serve(o ServerOptions) *Server {
 	s.mu.sessions = make(map[*session]struct{})
 	s.mu.named = make(map[atoll.UUID]*session)
 	s.forwarding, s.batches.unexpected = divideMemory(o.Memory)
+	s.striping = stripeAllowance(o.StripeMemory)
 	s.requests = o.RequestMemory.Join(nil)
 	s.wg.Go(s.accept)
 	s.wg.Go(s.watch)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
 )
 
@@ -198,6 +199,30 @@ func TestStripesOpenOnDemand(t *testing.T) {
 			time.Sleep(2 * idleTicks * tick)
 			if open := r.server.stripes.Load(); open != 0 {
 				t.Errorf("%s: %d stripes outlive an idle connection", c.name, open)
+			}
+		})
+	}
+}
+
+func TestStripesKeepToTheirMemory(t *testing.T) {
+	for _, c := range []struct{ client, server, want int64 }{{8, 8, 4}, {4, 8, 2}, {8, 2, 1}, {1, 8, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			client, server := budget.NewShare(budget.Stripes, c.client*stripeMemory), budget.NewShare(budget.Stripes, c.server*stripeMemory)
+			r := newStripedRig(t, 8, func(o *ServerOptions) { o.Stripes, o.StripeMemory = 8, server })
+			peers := NewPeers(PeersOptions{Net: r, Cluster: cluster, Stripes: 8, StripeRate: -1, StripeMemory: client})
+			defer peers.Close()
+			r.client = peers.Client(r.addr, 1, uuid(1))
+			for range 3 {
+				must(t, r.append(513))
+				r.dialed()
+			}
+			must(t, r.read(t.Context(), 256))
+			if open := r.server.stripes.Load(); open != c.want || client.Used() != open*stripeMemory || server.Used() != client.Used() {
+				t.Errorf("%+v: %d stripes are open, for which the client counts %d bytes and the server %d", c, open, client.Used(), server.Used())
+			}
+			time.Sleep(2 * idleTicks * tick)
+			if client.Used() != 0 || server.Used() != 0 {
+				t.Errorf("%+v: without stripes, the client counts %d bytes and the server %d", c, client.Used(), server.Used())
 			}
 		})
 	}

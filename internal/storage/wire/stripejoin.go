@@ -19,6 +19,8 @@ import (
 // stripeRetry is how long a connection goes on with the stripes that it has after a failed dial.
 const stripeRetry = 10 * time.Second
 
+var errNoStripeMemory = fmt.Errorf("no memory for another stripe: %w", atoll.ErrBusy)
+
 // stripeChoice is a client's knowledge of its connection's stripes.
 type stripeChoice struct {
 	agreed  atomic.Int32  // Both ends allow this many.
@@ -70,8 +72,16 @@ func (c *conn) dialStripes() {
 	}
 }
 
-func (c *conn) dialStripe(index int) error {
+func (c *conn) dialStripe(index int) (err error) {
 	o := &c.link.o
+	if !o.striping.take(stripeMemory) {
+		return errNoStripeMemory
+	}
+	defer func() {
+		if err != nil {
+			o.striping.release(stripeMemory)
+		}
+	}()
 	o.metrics.dialed()
 	ctx, cancel := context.WithTimeout(c.stripes.ctx, dialTimeout+helloTimeout)
 	defer cancel()
@@ -92,6 +102,7 @@ func (c *conn) dialStripe(index int) error {
 	closed := o.metrics.opened(false)
 	added := c.stripes.add(index, raw, stream, func(err error) {
 		closed(false)
+		o.striping.release(stripeMemory)
 		// A server that stops closes its stripes in order, and its last answers may still be on their way.
 		// A connection that has ended has a cause of its own.
 		if !errors.Is(err, io.EOF) && c.stripes.ctx.Err() == nil {
@@ -134,8 +145,13 @@ func (s *Server) join(m *hello, raw, stream net.Conn) error {
 		s.stripes.Add(-1)
 		return fmt.Errorf("%d stripes are open: %w", s.o.Conns, atoll.ErrBusy)
 	}
+	if !s.striping.take(stripeMemory) {
+		s.stripes.Add(-1)
+		return errNoStripeMemory
+	}
 	closed := s.o.Metrics.opened(true)
 	ended := func(error) {
+		s.striping.release(stripeMemory)
 		s.stripes.Add(-1)
 		closed(false)
 	}
