@@ -23,7 +23,6 @@ type payload struct {
 	least, most int64
 	chunks      *chunkReader
 	got         int64
-	hashing     sync.WaitGroup // It has the goroutine that adds a piece to md5.
 
 	md5, sha256, sum    hash.Hash // The last two may be nil.
 	wantMD5, wantSHA256 string    // These are raw bytes, or empty.
@@ -110,18 +109,8 @@ func (q *request) expectDigests(p *payload) error {
 }
 
 // consume passes the content through buf to write, and verifies it. If it fails, what was written must be discarded.
-//
-// MD5 is the slowest step of an upload. So a large buffer is used in halves, and one is filled while the other is hashed.
 func (p *payload) consume(buf []byte, write func(piece []byte, off int64) error) error {
-	defer p.hashing.Wait()
-	other := buf
-	if half := len(buf) / 2; half >= parallelHashing && (p.size < 0 || p.size > int64(len(buf))) {
-		buf, other = buf[:half], buf[half:]
-	}
-	for ; ; buf, other = other, buf {
-		if &buf[0] == &other[0] {
-			p.hashing.Wait()
-		}
+	for {
 		n, err := fill(p, buf)
 		switch {
 		case err != nil && err != io.EOF:
@@ -138,19 +127,18 @@ func (p *payload) consume(buf []byte, write func(piece []byte, off int64) error)
 		}
 		p.got += int64(n)
 		if err == io.EOF {
-			p.hashing.Wait()
 			return p.verify()
 		}
 	}
 }
 
-// hashBeside writes a piece. Its MD5 may go on until the next call.
 func (p *payload) hashBeside(piece []byte, write func([]byte, int64) error) error {
-	p.hashing.Wait()
 	if len(piece) < parallelHashing {
 		p.md5.Write(piece)
 	} else {
-		p.hashing.Go(func() { p.md5.Write(piece) })
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { p.md5.Write(piece) })
 	}
 	for _, h := range []hash.Hash{p.sha256, p.sum} {
 		if h != nil {
