@@ -11,7 +11,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"unsafe"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -317,4 +319,27 @@ func TestReplayLeavesSyncedEarlyChanges(t *testing.T) {
 	no(t, b.reconnect())
 	b.wantChanges(b.p.f, "x")
 	no(t, unix.Close(b.fd))
+}
+
+// A request that the journal has after an early one must not reach the primary before it.
+func TestLaterRequestAwaitsEarlySend(t *testing.T) {
+	var sent atomic.Bool
+	journaled := make(chan struct{})
+	w := newWriteBehind(func([]byte) error {
+		time.Sleep(20 * time.Millisecond)
+		sent.Store(true)
+		return nil
+	})
+	w.files[2] = &leasedFile{until: time.Now().Add(time.Hour)}
+	in := gofuse.SetAttrIn{SetAttrInCommon: gofuse.SetAttrInCommon{InHeader: gofuse.InHeader{Opcode: opSetAttr, Unique: 1, NodeId: 2}}}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		w.forward(unsafe.Slice((*byte)(unsafe.Pointer(&in)), unsafe.Sizeof(in)), func([]byte) { close(journaled) })
+	})
+	<-journaled
+	w.awaitSent()
+	if !sent.Load() {
+		t.Error("the early request is not sent yet")
+	}
 }

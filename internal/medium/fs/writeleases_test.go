@@ -204,6 +204,19 @@ func TestNoWriteLeaseBesideCacheLease(t *testing.T) {
 	})
 }
 
+// An early write would wait for replicas, and its whole mount with it.
+func TestNoWriteLeaseBelowMinimum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		for _, below := range []bool{true, false} {
+			r.v.LacksReplicas.Store(below)
+			if _, leased := c.create(nil); leased == below {
+				t.Errorf("below the minimum: %v; a write lease: %v", below, leased)
+			}
+		}
+	})
+}
+
 // All later requests of the mount wait for such a write, also its reads.
 func TestLeasedWriteDoesNotWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -51,6 +51,12 @@ var (
 // LiveBytes returns the medium's live bytes, which Volume.Check needs.
 func (s faultyStore) LiveBytes() int64 { return s.v.med.Stats().Live }
 
+// MinReplicas returns the medium's minimum of replicas, which is none.
+func (s faultyStore) MinReplicas() int { return 0 }
+
+// BelowMinimum reports whether writes seem to wait for replicas.
+func (s faultyStore) BelowMinimum() bool { return s.v.LacksReplicas.Load() }
+
 // Serves implements volume.Store.
 func (s faultyStore) Serves() bool { return !s.v.LeaseInDoubt.Load() && s.Store.Serves() }
 

@@ -26,6 +26,8 @@ type Volume struct {
 	Writes, Reads Fault
 	// LeaseInDoubt makes it seem that the catalog does not answer.
 	LeaseInDoubt atomic.Bool
+	// LacksReplicas makes it seem that the medium is below its minimum of replicas.
+	LacksReplicas atomic.Bool
 	// Entries counts the entries of the hot lane. Each batch of its log has at least one.
 	Entries atomic.Int64
 
