@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -9,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernel models Linux for one mount with a single directory. It keeps names, attributes and data for as long
+// kernel models Linux for one mount. It keeps names, attributes and data for as long
 // as the answers allow, also after its connection has ended, and takes the locks for which a notice must wait.
 type kernel struct {
 	fuseDevice
@@ -20,12 +22,18 @@ type kernel struct {
 	unmounted       bool
 	programs        int // programs counts those that use the mount.
 
-	root      *inode
-	directory sync.RWMutex // This is the root's inode lock.
-	names     map[string]*dentry
-	inodes    map[uint64]*inode
-	version   uint64 // version orders requests against changes of attributes.
+	root    *inode
+	inodes  map[uint64]*inode
+	version uint64 // version orders requests against changes of attributes.
 }
+
+// directory is the directory in which a program looks names up. The program holds its inode.
+type directory struct {
+	*kernel
+	dir *inode
+}
+
+func (k *kernel) top() directory { return directory{k, k.root} }
 
 type dentry struct {
 	inode   *inode // inode is nil for a name that is known to be absent.
@@ -43,13 +51,17 @@ type inode struct {
 
 	pages sync.Mutex // A READ holds this lock.
 	data  []byte     // data is the whole file, or nil.
+
+	lock  sync.RWMutex // This is a directory's inode lock.
+	names map[string]*dentry
 }
 
 func newKernel(w *world) *kernel {
-	root := &inode{id: gofuse.FUSE_ROOT_ID, users: 1}
-	k := &kernel{initialized: make(chan struct{}), root: root, names: map[string]*dentry{}, inodes: map[uint64]*inode{root.id: root}}
+	root := &inode{id: gofuse.FUSE_ROOT_ID, users: 1, names: map[string]*dentry{}}
+	k := &kernel{initialized: make(chan struct{}), root: root, inodes: map[uint64]*inode{root.id: root}}
 	k.fuseDevice = fuseDevice{w: w, notify: k.invalidate}
-	const offered = gofuse.CAP_BIG_WRITES | gofuse.CAP_AUTO_INVAL_DATA | gofuse.CAP_NO_OPEN_SUPPORT | gofuse.CAP_POSIX_LOCKS | gofuse.CAP_INIT_EXT
+	const offered = gofuse.CAP_BIG_WRITES | gofuse.CAP_AUTO_INVAL_DATA | gofuse.CAP_NO_OPEN_SUPPORT | gofuse.CAP_POSIX_LOCKS | gofuse.CAP_INIT_EXT |
+		gofuse.CAP_READDIRPLUS | gofuse.CAP_READDIRPLUS_AUTO
 	go func() {
 		defer close(k.initialized)
 		answer, err := k.call(opInit, 0, bytesOf(&gofuse.InitIn{Major: 7, Minor: 40, Flags: offered, Flags2: gofuse.CAP_HAS_RESEND >> 32}))
@@ -75,13 +87,18 @@ func (k *kernel) invalidate(code int32, body []byte) unix.Errno {
 		}
 	case noticeEntry:
 		name := string(body[unsafe.Sizeof(gofuse.NotifyInvalEntryOut{}) : len(body)-1])
-		k.directory.Lock()
-		defer k.directory.Unlock()
-		if k.names[name] == nil {
+		dir := k.inodes[structOf[gofuse.NotifyInvalEntryOut](body).Parent].hold()
+		if dir == nil {
 			return unix.ENOENT
 		}
-		k.root.expires = time.Time{}
-		k.setName(name, nil)
+		defer k.release(dir)
+		dir.lock.Lock()
+		defer dir.lock.Unlock()
+		if dir.names[name] == nil {
+			return unix.ENOENT
+		}
+		dir.expires = time.Time{}
+		directory{k, dir}.setName(name, nil)
 	default:
 		k.w.failf("the model does not know FUSE notice %d", code)
 	}
@@ -135,7 +152,7 @@ func (k *kernel) enter(out *gofuse.EntryOut, asked uint64) *dentry {
 		return d
 	}
 	if k.inodes[out.NodeId] == nil {
-		k.inodes[out.NodeId] = &inode{id: out.NodeId}
+		k.inodes[out.NodeId] = &inode{id: out.NodeId, names: map[string]*dentry{}}
 	}
 	d.inode = k.inodes[out.NodeId].hold()
 	d.inode.lookups++
@@ -157,22 +174,25 @@ func (k *kernel) release(n *inode) {
 	}
 	n.users--
 	if n.users == 0 {
+		for _, name := range slices.Sorted(maps.Keys(n.names)) {
+			directory{k, n}.setName(name, nil)
+		}
 		delete(k.inodes, n.id)
 		k.send(opForget, n.id, bytesOf(&gofuse.ForgetIn{Nlookup: n.lookups}))
 	}
 }
 
 // setName replaces a name's dentry. With nil, the name is unknown.
-func (k *kernel) setName(name string, d *dentry) {
-	if old := k.names[name]; old != nil {
+func (k directory) setName(name string, d *dentry) {
+	if old := k.dir.names[name]; old != nil {
 		k.release(old.inode)
 	}
-	k.names[name] = d
+	k.dir.names[name] = d
 }
 
-func (k *kernel) askName(name string) (*dentry, error) {
+func (k directory) askName(name string) (*dentry, error) {
 	asked := k.version
-	answer, err := k.call(opLookup, k.root.id, named(name))
+	answer, err := k.call(opLookup, k.dir.id, named(name))
 	switch err {
 	case nil:
 		return k.enter(structOf[gofuse.EntryOut](answer), asked), nil
@@ -184,8 +204,8 @@ func (k *kernel) askName(name string) (*dentry, error) {
 
 // revalidate reports whether the cache knows a name, and returns its inode, held. It asks again about a file whose
 // dentry has expired, or if forced, for which Linux does not lock the directory.
-func (k *kernel) revalidate(name string, force bool) (n *inode, known bool) {
-	d := k.names[name]
+func (k directory) revalidate(name string, force bool) (n *inode, known bool) {
+	d := k.dir.names[name]
 	if d == nil {
 		return nil, false
 	}
@@ -207,7 +227,7 @@ func (k *kernel) revalidate(name string, force bool) (n *inode, known bool) {
 }
 
 // lookup returns a name's inode, held, or nil if there is none. The caller has locked the directory.
-func (k *kernel) lookup(name string, force bool) (*inode, error) {
+func (k directory) lookup(name string, force bool) (*inode, error) {
 	n, known := k.revalidate(name, force)
 	if known {
 		return n, nil

@@ -57,7 +57,7 @@ func (p *mountPoint) read(ctx context.Context, key, _ int) ([]int64, error) {
 	values, unconfirmed := []int64{0}, false
 	err := p.withFile(ctx, key, func(k *kernel) error {
 		sync := k.syncDirectory
-		f, err := k.open(strconv.Itoa(key), false)
+		f, err := k.top().open(strconv.Itoa(key), false)
 		if err == nil {
 			defer f.close()
 			sync = f.sync
@@ -102,7 +102,7 @@ func writeValue(k *kernel, key int, value int64) (err error) {
 	name, data := strconv.Itoa(key), encode(key, value, fileSize(key)(value))
 	switch {
 	case value == 0:
-		err = k.unlink(name)
+		err = k.top().unlink(name)
 		if err == unix.ENOENT {
 			err = nil
 		}
@@ -122,7 +122,7 @@ func writeValue(k *kernel, key int, value int64) (err error) {
 func replaceFile(k *kernel, temporary, name string, data []byte) error {
 	err := writeFile(k, temporary, data)
 	if err == nil {
-		err = k.rename(temporary, name)
+		err = k.top().rename(temporary, name)
 	}
 	if err == unix.ENOENT || err == unix.ESTALE {
 		k.w.failf("a mount has lost its new file %s: %v", temporary, err)
@@ -131,7 +131,7 @@ func replaceFile(k *kernel, temporary, name string, data []byte) error {
 }
 
 func writeFile(k *kernel, name string, data []byte) error {
-	f, err := k.open(name, true)
+	f, err := k.top().open(name, true)
 	if err != nil {
 		return err
 	}

@@ -11,21 +11,24 @@ import (
 
 // These are the requests that the model sends, and the notices that it obeys.
 const (
-	opLookup   = 1
-	opForget   = 2
-	opGetAttr  = 3
-	opUnlink   = 10
-	opRename   = 12
-	opOpen     = 14
-	opRead     = 15
-	opWrite    = 16
-	opStatFS   = 17
-	opRelease  = 18
-	opFsync    = 20
-	opFlush    = 25
-	opInit     = 26
-	opFsyncDir = 30
-	opCreate   = 35
+	opLookup      = 1
+	opForget      = 2
+	opGetAttr     = 3
+	opSetAttr     = 4
+	opMkdir       = 9
+	opUnlink      = 10
+	opRename      = 12
+	opOpen        = 14
+	opRead        = 15
+	opWrite       = 16
+	opStatFS      = 17
+	opRelease     = 18
+	opFsync       = 20
+	opFlush       = 25
+	opInit        = 26
+	opFsyncDir    = 30
+	opCreate      = 35
+	opReadDirPlus = 44
 
 	noticeInode  = 2
 	noticeEntry  = 3

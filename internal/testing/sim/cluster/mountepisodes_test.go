@@ -52,7 +52,7 @@ func (w *world) delayMount() {
 	time.Sleep(time.Second)
 	defer w.expectMountsToLast([]*medium{m}, victim)()
 	w.must("an unsynced write", p.kernel.run(func(k *kernel) error {
-		f, err := k.open("unsynced", true)
+		f, err := k.top().open("unsynced", true)
 		if err != nil {
 			return err
 		}

@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// scriptVariable makes a run follow runScript.
+	// scriptVariable names one of scripts, which a run then follows.
 	scriptVariable  = "ATOLL_SIM_SCRIPT"
 	scriptedServers = 3
 )
+
+var scripts = map[string]func(*world){"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking}
 
 // runScript keeps a medium of each kind busy on three servers. One server loses power, and later all do.
 // No seed is sure to draw that, because any change of the product changes a seed's history.
@@ -35,7 +37,7 @@ func (w *world) runScript() {
 // Media of every kind are taken over in time, and keep each acknowledged write through power cuts.
 func TestFailoverAndPowerCuts(t *testing.T) {
 	tiertest.Standard(t)
-	p := program{path: build(t), scripted: true}
+	p := program{path: build(t), script: "power cuts"}
 	o := p.run(tiertest.SeedOr(t, 1))
 	if o.finding != "" {
 		t.Fatalf("%s\n%s", o.finding, o.trace[max(0, len(o.trace)-16<<10):])
@@ -45,5 +47,27 @@ func TestFailoverAndPowerCuts(t *testing.T) {
 		if got != want {
 			t.Errorf("the run has %q %d times, want %d", name, got, want)
 		}
+	}
+}
+
+// runUnpacking has only the episodes of unpack_test.go, on three servers.
+func (w *world) runUnpacking() {
+	w.drawPlan()
+	w.startCluster()
+	for range 4 {
+		w.unpack()
+		w.within(w.plan.recovery, "all servers start", w.allServe)
+	}
+}
+
+// What a mount has reported as done under a write lease is what another mount sees, through crashes and cut links.
+func TestUnpacking(t *testing.T) {
+	tiertest.Standard(t)
+	o := program{path: build(t), script: "unpacking"}.run(tiertest.SeedOr(t, 1))
+	if o.finding != "" {
+		t.Fatalf("%s\n%s", o.finding, o.trace[max(0, len(o.trace)-16<<10):])
+	}
+	if !strings.Contains(string(o.trace), coveredMark+"unpacking\n") {
+		t.Error("no archive was unpacked")
 	}
 }

@@ -41,7 +41,7 @@ const silenceLimit = 3 * time.Minute
 // program is the built simulation, and the known bug that it switches on, if any.
 type program struct {
 	path, bug string
-	scripted  bool
+	script    string
 }
 
 // run runs a seed in a process of its own.
@@ -70,8 +70,8 @@ func (p program) trace(seed uint64) ([]byte, error) {
 		"ATOLL_SIM_PROCESS=1", fmt.Sprint("ATOLL_SEED=", seed), "ATOLL_RUNTIME_DIR=" + workDir + "/run", "TZ=UTC", "GOMAXPROCS=1", "GOGC=off",
 		"GODEBUG=gcstoptheworld=2,asyncpreemptoff=1,tlsmlkem=0,updatemaxprocs=0,memprofilerate=0", "ATOLL_SIM_BUG=" + p.bug,
 	}
-	if p.scripted {
-		cmd.Env = append(cmd.Env, scriptVariable+"=1")
+	if p.script != "" {
+		cmd.Env = append(cmd.Env, scriptVariable+"="+p.script)
 	}
 	out := &watchedOutput{silence: time.AfterFunc(silenceLimit, cancel)}
 	defer out.silence.Stop()

@@ -22,7 +22,7 @@ type openFile struct {
 }
 
 // open is open(2), with O_CREAT if create is set. After ESTALE, Linux tries once more without its cache of names.
-func (k *kernel) open(name string, create bool) (*openFile, error) {
+func (k directory) open(name string, create bool) (*openFile, error) {
 	f, err := k.tryOpen(name, create, false)
 	if err == unix.ESTALE {
 		return k.tryOpen(name, create, true)
@@ -30,24 +30,24 @@ func (k *kernel) open(name string, create bool) (*openFile, error) {
 	return f, err
 }
 
-func (k *kernel) tryOpen(name string, create, force bool) (*openFile, error) {
-	if err := k.refresh(k.root); err != nil {
+func (k directory) tryOpen(name string, create, force bool) (*openFile, error) {
+	if err := k.refresh(k.dir); err != nil {
 		return nil, err
 	}
 	n, known := k.revalidate(name, force)
 	var err error
 	if n == nil && create {
-		k.directory.Lock()
+		k.dir.lock.Lock()
 		n, err = k.lookup(name, false)
 		if n == nil && err == nil {
-			defer k.directory.Unlock()
+			defer k.dir.lock.Unlock()
 			return k.create(name)
 		}
-		k.directory.Unlock()
+		k.dir.lock.Unlock()
 	} else if !known {
-		k.directory.RLock()
+		k.dir.lock.RLock()
 		n, err = k.lookup(name, false)
-		k.directory.RUnlock()
+		k.dir.lock.RUnlock()
 	}
 	if err != nil {
 		return nil, err
@@ -59,17 +59,17 @@ func (k *kernel) tryOpen(name string, create, force bool) (*openFile, error) {
 	return k.openInode(n)
 }
 
-func (k *kernel) create(name string) (*openFile, error) {
+func (k directory) create(name string) (*openFile, error) {
 	in := gofuse.CreateIn{Flags: unix.O_CREAT | unix.O_RDWR, Mode: unix.S_IFREG | 0o644}
-	answer, err := k.call(opCreate, k.root.id, bytesOf(&in), []byte(name+"\x00"))
+	answer, err := k.call(opCreate, k.dir.id, bytesOf(&in), []byte(name+"\x00"))
 	if err != nil {
 		return nil, err
 	}
 	out := structOf[gofuse.CreateOut](answer)
 	d := k.enter(&out.EntryOut, k.version)
 	k.setName(name, d)
-	k.root.expires = time.Time{}
-	return &openFile{k, d.inode.hold(), out.OpenOut}, nil
+	k.dir.expires = time.Time{}
+	return &openFile{k.kernel, d.inode.hold(), out.OpenOut}, nil
 }
 
 func (k *kernel) openInode(n *inode) (*openFile, error) {
@@ -148,6 +148,17 @@ func (f *openFile) write(data []byte) error {
 	return nil
 }
 
+// change is fchmod(2) or futimens(2). Linux takes the answer's attributes, whatever has happened meanwhile.
+func (f *openFile) change(in gofuse.SetAttrInCommon) error {
+	in.Valid, in.Fh = in.Valid|gofuse.FATTR_FH, f.Fh
+	answer, err := f.call(opSetAttr, f.inode.id, bytesOf(&gofuse.SetAttrIn{SetAttrInCommon: in}))
+	if err == nil {
+		out := structOf[gofuse.AttrOut](answer)
+		f.setAttr(f.inode, out.Attr, out.Timeout(), f.version)
+	}
+	return err
+}
+
 func (f *openFile) sync() error {
 	return errorOf(f.call(opFsync, f.inode.id, bytesOf(&gofuse.FsyncIn{Fh: f.Fh})))
 }
@@ -161,12 +172,12 @@ func (k *kernel) statfs() error {
 }
 
 // changeName runs a change of an existing name, with the directory locked.
-func (k *kernel) changeName(name string, change func() error) error {
-	if err := k.refresh(k.root); err != nil {
+func (k directory) changeName(name string, change func() error) error {
+	if err := k.refresh(k.dir); err != nil {
 		return err
 	}
-	k.directory.Lock()
-	defer k.directory.Unlock()
+	k.dir.lock.Lock()
+	defer k.dir.lock.Unlock()
 	n, err := k.lookup(name, false)
 	if err != nil {
 		return err
@@ -179,16 +190,16 @@ func (k *kernel) changeName(name string, change func() error) error {
 	switch err {
 	case nil:
 		k.expire(n)
-		k.root.expires = time.Time{}
+		k.dir.expires = time.Time{}
 	case unix.ENOENT, unix.EINTR:
-		k.names[name].expires = time.Time{}
+		k.dir.names[name].expires = time.Time{}
 	}
 	return err
 }
 
-func (k *kernel) unlink(name string) error {
+func (k directory) unlink(name string) error {
 	return k.changeName(name, func() error {
-		_, err := k.call(opUnlink, k.root.id, named(name))
+		_, err := k.call(opUnlink, k.dir.id, named(name))
 		if err == nil {
 			k.setName(name, &dentry{})
 		}
@@ -197,17 +208,17 @@ func (k *kernel) unlink(name string) error {
 }
 
 // rename moves a dentry with its timeout.
-func (k *kernel) rename(from, to string) error {
+func (k directory) rename(from, to string) error {
 	return k.changeName(from, func() error {
 		replaced, err := k.lookup(to, true)
 		if err != nil {
 			return err
 		}
 		defer k.release(replaced)
-		_, err = k.call(opRename, k.root.id, bytesOf(&gofuse.InHeader{}), bytesOf(&k.root.id), []byte(from+"\x00"+to+"\x00"))
+		_, err = k.call(opRename, k.dir.id, bytesOf(&gofuse.InHeader{}), bytesOf(&k.dir.id), []byte(from+"\x00"+to+"\x00"))
 		if err == nil {
-			k.setName(to, k.names[from])
-			delete(k.names, from)
+			k.setName(to, k.dir.names[from])
+			delete(k.dir.names, from)
 		}
 		return err
 	})

@@ -32,7 +32,7 @@ type world struct {
 	rng   *rand.Rand
 	plan  plan
 	began time.Time
-	// scripted selects the history of script_test.go. The seed then draws only its details.
+	// scripted selects a history of script_test.go. The seed then draws only its details.
 	scripted bool
 
 	net      *hosttest.Net
@@ -87,9 +87,10 @@ func TestOneSeed(t *testing.T) {
 			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
 		}
 		go w.collectGarbage()
-		w.scripted = os.Getenv(scriptVariable) != ""
+		script := scripts[os.Getenv(scriptVariable)]
+		w.scripted = script != nil
 		if w.scripted {
-			w.runScript()
+			script(w)
 		} else {
 			w.run()
 		}
