@@ -36,6 +36,8 @@ var knownBugs = []struct {
 	{"silent-replica", []patch{{"internal/storage/stream/core_recover.go", "|| r.bugs.DropSilent {", "|| BUG {"}}},
 	{"reused-key-stream", []patch{{"internal/base/crypt/cipher.go", "(c [aes.BlockSize]byte) {", "(c [aes.BlockSize]byte) { if BUG { s.Salt, s.Ordinal = 0, 0 }"}}},
 	{"unrevoked-lease", []patch{{"internal/gateway/fuse/readleases.go", "if s.invalidateLease(ctx, l) {", "if BUG || s.invalidateLease(ctx, l) {"}}},
+	{"ignored-write-lease", []patch{{"internal/medium/fs/writeleases.go", "if c == f.trash.c ||", "if BUG || c == f.trash.c ||"}}},
+	{"stale-new-directory", []patch{{"internal/gateway/fuse/newdirs.go", "{ return d.node == node })", "{ return d.node == node && !BUG })"}}},
 	{"reverted-catalog", []patch{{"internal/cluster/disks/counter.go", "return c.confirmed > r.Value &&", "return !BUG && c.confirmed > r.Value &&"}}},
 	{"reverted-disk", []patch{{"internal/cluster/disks/counter.go", "r.Reverted = true", "r.Reverted = !BUG"}}},
 	{"full-head", []patch{
