@@ -68,6 +68,8 @@ type Options struct {
 	// Timeout is how long a request waits (DefaultTimeout). Once the volume has been unreachable for that long,
 	// requests fail immediately until it is back.
 	Timeout time.Duration
+	// WaitForSpace makes requests wait for a full volume as they do for an unreachable one.
+	WaitForSpace bool
 	// Writethrough says that every acknowledged write is durable, so none is kept.
 	Writethrough bool
 	// MaxBytes bounds the log (MaxLogBytes).
@@ -92,6 +94,9 @@ type Device struct {
 		failAt time.Time // After failAt, requests no longer wait for a link.
 		cause  error     // cause says why there is no link.
 		fatal  error     // fatal says why there will never be a link again.
+
+		// After spaceBy, requests no longer wait for space. It is zero unless the volume is full.
+		spaceBy time.Time
 	}
 }
 
@@ -156,7 +161,7 @@ func (d *Device) Flush(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, d.o.Timeout)
 	defer cancel()
-	return d.retry(ctx, func(l *link) error {
+	return d.store(ctx, func(l *link) error {
 		return d.log.Flush(func() error { return l.Flush(ctx) })
 	})
 }
@@ -166,6 +171,9 @@ func (d *Device) StopWaiting() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.failAt = time.Time{}
+	if !d.mu.spaceBy.IsZero() {
+		d.mu.spaceBy = time.Now()
+	}
 	d.mu.wake()
 }
 
@@ -181,13 +189,13 @@ func (d *Device) apply(ctx context.Context, c Change) error {
 	ctx, cancel := context.WithTimeout(ctx, d.o.Timeout)
 	defer cancel()
 	if d.o.Writethrough {
-		return d.retry(ctx, func(l *link) error { return l.send(ctx, c) })
+		return d.store(ctx, func(l *link) error { return l.send(ctx, c) })
 	}
 	if err := d.log.Admit(ctx, &c); err != nil {
 		return err
 	}
 	defer d.log.Release(&c)
-	return d.retry(ctx, func(l *link) error {
+	return d.store(ctx, func(l *link) error {
 		return d.log.Send(&c, l.Shared, func() error { return l.send(ctx, c) })
 	})
 }
@@ -197,12 +205,14 @@ func (d *Device) apply(ctx context.Context, c Change) error {
 func (d *Device) retry(ctx context.Context, call func(*link) error) error {
 	for backoff := retry.NewBackoff(minPause, 4*maxPause); ; {
 		l, err := d.acquire(ctx)
-		if err != nil {
-			return err
+		if err == nil {
+			err = d.finish(l, call(l))
+			l.calls.Done()
 		}
-		err = d.finish(l, call(l))
-		l.calls.Done()
-		if err == nil || final(err) {
+		if d.o.WaitForSpace && errors.Is(err, atoll.ErrNoSpace) && d.awaitSpace(ctx, err) {
+			continue
+		}
+		if l == nil || err == nil || final(err) {
 			return err
 		}
 		if backoff.Wait(ctx) != nil {

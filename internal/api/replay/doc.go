@@ -11,6 +11,8 @@
 // Any error that another connection might not have ends the connection. The next one
 // replays the log and is then given to the requests that wait.
 //
+// A full volume fails a request, unless Options.WaitForSpace is set. The request is then repeated on the same connection.
+//
 // An NBD gateway uses the Log without the Device. It answers for the writes of all clients, and
 // disconnects its own where a Device, whose user cannot reconnect, must wait or repeat a write.
 //

@@ -383,6 +383,54 @@ func TestFullVolume(t *testing.T) {
 	})
 }
 
+// With WaitForSpace no request fails on a full volume, whichever step lacks the space.
+func TestWaitForSpace(t *testing.T) {
+	for name, fill := range map[string]func(*cluster){
+		"write":  func(c *cluster) { c.memory = nil },
+		"flush":  func(c *cluster) { c.flushErr = atoll.ErrNoSpace },
+		"replay": func(c *cluster) { c.memory = nil; c.crash() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, Options{WaitForSpace: true, MaxBytes: 2 * atoll.BlockSize}, func(t *testing.T, c *cluster, d *Device) {
+				put(t, d, "first")
+				for range 3 { // Each shortage has the whole timeout.
+					c.locked(func() { fill(c) })
+					begun := time.Now()
+					time.AfterFunc(DefaultTimeout/2, func() { c.locked(func() { c.memory, c.flushErr = make([]byte, 16), nil }) })
+					for _, text := range []string{"one", "two", "three"} {
+						put(t, d, text)
+					}
+					if err := d.Flush(t.Context()); err != nil || time.Since(begun) < DefaultTimeout/2 || string(c.disk[:5]) != "three" {
+						t.Fatalf("after %v the disk has %q: %v", time.Since(begun), c.disk, err)
+					}
+					put(t, d, "first")
+				}
+			})
+		})
+	}
+}
+
+// Once a wait for space has ended, later requests do not begin another.
+func TestWaitForSpaceEnds(t *testing.T) {
+	for _, limit := range []time.Duration{time.Minute, DefaultTimeout} {
+		bubble(t, Options{WaitForSpace: true}, func(t *testing.T, c *cluster, d *Device) {
+			d.StopWaiting() // This has no effect on a later shortage.
+			c.locked(func() { c.memory = nil })
+			if limit < DefaultTimeout {
+				time.AfterFunc(limit, d.StopWaiting)
+			}
+			begun := time.Now()
+			_ = d.Zero(t.Context(), 0, 1) // Its own deadline may come first.
+			time.Sleep(time.Second)
+			for range 5 {
+				if err := d.Zero(t.Context(), 0, 1); !errors.Is(err, atoll.ErrNoSpace) || time.Since(begun).Round(10*time.Second) != limit {
+					t.Errorf("after %v, want %v: %v", time.Since(begun), limit, err)
+				}
+			}
+		})
+	}
+}
+
 func TestRefusedReplayFailsImmediately(t *testing.T) {
 	bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
 		put(t, d, "kept")

@@ -45,7 +45,9 @@ type Options struct {
 
 	// Timeout is how long requests wait for the volume; 0 is replay.DefaultTimeout.
 	Timeout time.Duration
-	Log     *slog.Logger
+	// WaitForSpace makes them wait that long for a full volume too.
+	WaitForSpace bool
+	Log          *slog.Logger
 }
 
 // Volume is an attached volume.
@@ -79,7 +81,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 		return nil, err
 	}
 	v.Device, err = replay.Open(ctx, replay.Options{
-		Dial: v.dial, Fatal: nbd.ErrDetached, Timeout: o.Timeout, Writethrough: o.Volume.Cache == "writethrough", Log: o.Log,
+		Dial: v.dial, Fatal: nbd.ErrDetached, Timeout: o.Timeout, WaitForSpace: o.WaitForSpace,
+		Writethrough: o.Volume.Cache == "writethrough", Log: o.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, v.release())

@@ -34,6 +34,7 @@ type Attachment struct {
 	Device string `json:"device"`
 	Way    string `json:"way"`
 	Mount  string `json:"mount,omitempty"`
+	Link   string `json:"link,omitempty"`
 	PID    int    `json:"pid"`
 
 	ID        string `json:"id,omitempty"` // in the volume's record, if that lists it
@@ -64,6 +65,8 @@ type AttachOptions struct {
 	ReadOnly    bool
 	foreground  bool
 	scope       bool
+	link        string // This symbolic link names the device while it exists.
+	awaitSpace  bool   // Requests wait for a full volume.
 
 	Exclusive bool          // no other machine may attach it writable meanwhile
 	Force     bool          // fence its other attachments
@@ -95,7 +98,8 @@ func (a *App) volumeAttach() *cobra.Command {
 available, otherwise a FUSE file and a loop device. A helper process serves the
 device until "atoll volume detach". A flush of the device is durable on all
 replicas. While a server restarts or fails over, requests wait, for at most
---io-timeout. A version is attached read-only.
+--io-timeout. With --wait-for-space they also wait while the cluster or a quota
+is full. A version is attached read-only.
 
 --mkfs formats a volume that holds only zeros, keeps an existing file system,
 and refuses a volume with any other data. --mount mounts the file system, and
@@ -141,6 +145,8 @@ implies --exclusive unless the device is read-only.`,
 	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines")
 	cmd.Flags().BoolVar(&o.Force, "force", false, forceUsage)
 	cmd.Flags().BoolVar(&o.scope, "scope", false, "keep the device when the systemd service or session that attached it ends")
+	cmd.Flags().StringVar(&o.link, "link", "", "keep a symbolic link to the device at this `path` while it is attached")
+	cmd.Flags().BoolVar(&o.awaitSpace, "wait-for-space", false, "on a full cluster or at a quota, let writes wait instead of fail")
 	client.DurationVar(cmd.Flags(), &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "how long requests wait for an unreachable volume before they fail")
 	cmd.Flags().IntVar(&o.sectorBytes, "sector-size", 0, "512 or 4096 (default 512, or 4096 if the volume has a GPT for that)")
 	cmd.Flags().BoolVar(&o.replayJournal, "replay-journal", false, "show a read-only file system as it is after recovery")
@@ -223,6 +229,12 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	}
 	if o.Force {
 		args = append(args, "--force")
+	}
+	if o.link != "" {
+		args = append(args, "--link", o.link)
+	}
+	if o.awaitSpace {
+		args = append(args, "--wait-for-space")
 	}
 	if o.IOTimeout != 0 {
 		args = append(args, "--io-timeout", o.IOTimeout.String())
@@ -379,7 +391,7 @@ func (a *App) volumeDetach() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "do not wait for a volume that is unreachable; its unflushed writes are lost")
+	cmd.Flags().BoolVar(&force, "force", false, "do not wait for a volume that is unreachable or full; its unflushed writes are lost")
 	return cmd
 }
 
@@ -394,7 +406,7 @@ func (a *App) releaseForHelper(cmd *cobra.Command, at Attachment) {
 	}
 }
 
-// StopWaiting makes a device fail its requests while its volume is unreachable, until resume
+// StopWaiting makes a device fail its requests while its volume is unreachable or full, until resume
 // is called.
 func StopWaiting(at Attachment) (resume func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
@@ -418,7 +430,7 @@ func StopWaiting(at Attachment) (resume func()) {
 // such as that the last flush failed.
 func Detach(at Attachment) error {
 	if !Alive(at.PID) {
-		return errors.Join(RemoveIfThere(AttachFile(at.Volume)), helperSaid(at.Volume))
+		return errors.Join(removeLink(at), RemoveIfThere(AttachFile(at.Volume)), helperSaid(at.Volume))
 	}
 	if err := signalProcess(at.PID, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("stop helper %d: %w", at.PID, err)
@@ -430,7 +442,7 @@ func Detach(at Attachment) error {
 		<-time.After(50 * time.Millisecond)
 	}
 	return api.WithHint(fmt.Errorf("detach %s: the device is still in use: %w", at.Volume, atoll.ErrBusy),
-		`if it waits for an unreachable volume, "atoll volume detach --force" gives up its unflushed writes`)
+		`if it waits for an unreachable or full volume, "atoll volume detach --force" gives up its unflushed writes`)
 }
 
 // helperLogPrefix begins each line of a helper's log that is not the error it ended with.

@@ -25,7 +25,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/blockdev"
 )
 
-// stopWaitingSignal makes a helper whose volume is unreachable fail its requests.
+// stopWaitingSignal makes a helper whose volume is unreachable or full fail its requests.
 const stopWaitingSignal = syscall.SIGUSR1
 
 // serveAttachment runs the helper process, which serves the device until it gets a signal.
@@ -40,6 +40,10 @@ func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions
 	}
 	if err := os.MkdirAll(AttachDir(), 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", AttachDir(), err)
+	}
+	link, err := prepareLink(o.link)
+	if err != nil {
+		return err
 	}
 	blockdev.MarkIOFlusher()
 	a.RememberServers()
@@ -66,9 +70,10 @@ func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions
 	if err != nil {
 		return errors.Join(err, v.Close())
 	}
-	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, PID: os.Getpid(), ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive, Warnings: dev.warnings}
+	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, Link: link, PID: os.Getpid(),
+		ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive, Warnings: dev.warnings}
 	defer os.Remove(AttachFile(volume))
-	if err := errors.Join(a.serveDevice(at, dev, v, signals), v.Close()); err != nil {
+	if err := errors.Join(a.serveDevice(at, dev, v, signals), removeLink(at), v.Close()); err != nil {
 		return err
 	}
 	return RemoveIfThere(attachLog(volume))
@@ -79,6 +84,9 @@ func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, sign
 	b, err := json.Marshal(at)
 	if err == nil {
 		err = writeAttachment(at)
+	}
+	if err == nil && at.Link != "" {
+		err = os.Symlink(at.Device, at.Link)
 	}
 	if err != nil {
 		return errors.Join(err, dev.detach())
@@ -142,7 +150,7 @@ func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, 
 	}
 	options := attach.Options{
 		API: c, Volume: r, ReadOnly: o.ReadOnly, Exclusive: o.Exclusive, Force: o.Force,
-		Host: cmp.Or(o.host, host), Slot: cmp.Or(o.slot, attachSlot()), Timeout: o.IOTimeout, Log: a.helperLog(),
+		Host: cmp.Or(o.host, host), Slot: cmp.Or(o.slot, attachSlot()), Timeout: o.IOTimeout, WaitForSpace: o.awaitSpace, Log: a.helperLog(),
 	}
 	if o.host != "" { // A CSI helper's credential is in regular files, which the plugin renews.
 		options.Redial = a.Dial
