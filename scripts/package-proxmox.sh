@@ -14,7 +14,7 @@ chmod 755 "$root"
 (cd deploy/proxmox/perl && find . -name '*.pm' -exec install -D -m 644 {} "$root/usr/share/perl5/{}" \;)
 install -D -m 755 -t "$root/usr/share/atoll-proxmox" deploy/proxmox/lvm-filter
 install -D -m 644 deploy/proxmox/atoll.service.conf "$root/usr/lib/systemd/system/atoll.service.d/proxmox.conf"
-install -D -m 644 LICENSE "$root/usr/share/doc/atoll-proxmox/copyright"
+install -D -m 644 deploy/packaging/proxmox/copyright "$root/usr/share/doc/atoll-proxmox/copyright"
 install -D -m 755 -t "$root/DEBIAN" deploy/packaging/proxmox/{postinst,prerm}
 install -m 644 -t "$root/DEBIAN" deploy/packaging/proxmox/triggers
 

@@ -24,16 +24,16 @@ func TestProxmoxPackage(t *testing.T) {
 		sudo dpkg --force-depends --install plugin.deb
 		sudo systemctl start pve-guests atoll
 		sudo atoll volume create 'pve/vm-1-$x' 1M
-		sudo systemd-run --unit pvedaemon -E 'DISK=pve/vm-1-$x' sh -c 'atoll volume attach "$DISK" --scope >/run/device; echo attached >/run/said; exec sleep infinity'`)
+		sudo mkdir -p /run/atoll-proxmox/disks/pve
+		sudo systemd-run --unit pvedaemon -E 'DISK=pve/vm-1-$x' sh -c 'atoll volume attach "$DISK" --scope --link "/run/atoll-proxmox/disks/$DISK" >/run/device; echo attached >/run/said; exec sleep infinity'`)
 	h.until("cat /run/said", "attached")
 	contains(t, h.run("sudo systemctl show --property After pve-guests"), "atoll.service")
 	h.run("sudo systemctl stop pvedaemon; sudo systemctl restart atoll; sudo dd if=/dev/zero of=$(cat /run/device) bs=4k count=1 oflag=direct,sync")
 	contains(t, h.run("sudo systemctl list-units --full 'atoll-attach-*'"), "Atoll volume pve/vm-1-$x")
 	h.run("sudo systemctl is-active remote-fs-pre.target")
 
-	h.run("sudo mkdir -p /run/atoll-proxmox/disks/pve; sudo ln -s $(cat /run/device) '/run/atoll-proxmox/disks/pve/vm-1-$x'")
 	h.fails("sudo dpkg --remove atoll-proxmox", "is attached on this host")
 
-	h.run("sudo systemctl stop pve-guests 'atoll-attach-*' atoll; [ -e /run/written ]")
+	h.run("sudo systemctl stop pve-guests 'atoll-attach-*' atoll; [ -e /run/written ]; [ ! -L '/run/atoll-proxmox/disks/pve/vm-1-$x' ]")
 	h.run("sudo systemctl start atoll; sudo atoll rm 'pve/vm-1-$x'; sudo dpkg --remove atoll-proxmox")
 }

@@ -2,6 +2,7 @@ package guest_test
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -108,6 +109,14 @@ func pveStorage(t *testing.T, c *pveCluster) {
 	check(t, os.WriteFile(one.activate(odd, nil), []byte("copy"), 0))
 	one.call("volume_size_info", odd)
 	two.expect(odd, nil, "copy")
+
+	// A detachment by hand takes the link with it, and the plugin attaches the disk again.
+	link := one.activate(odd, nil)
+	one.call("run", "atoll", "volume", "detach", "pve/vm-100-disk-2")
+	if _, err := os.Lstat(link); !os.IsNotExist(err) {
+		t.Fatalf("the link has outlived its device: %v", err)
+	}
+	one.expect(odd, nil, "copy")
 
 	// A host gives up the idle disk of a guest that has moved away.
 	left := one.alloc(103, 1024)
@@ -268,33 +277,52 @@ func pveDeadHost(t *testing.T, c *pveCluster) {
 	one.call("vdisk_free", recovered)
 }
 
+// pveFullCluster moves an unused disk to a cluster that fills up meanwhile. Its source may go only when the copy is stored.
 func pveFullCluster(t *testing.T, l *lab, sources string) {
 	s := newServer(t, l)
 	s.args = []string{"--disk-limit", "128M", "--spare", "0", "--redis", "none"}
 	s.start()
 	h := newPVECluster(t, l, sources, s).hosts[0]
-	disk, target := h.alloc(100, 1<<20), h.alloc(102, 1<<20)
-	copyAndFinish := func() pveAnswer {
-		check(t, os.WriteFile(h.activate(target, nil), bytes.Repeat([]byte{2}, 8<<20), 0))
-		return h.try("finish_copy", target)
+	image := make([]byte, 64<<20)
+	rand.Read(image)
+	source := filepath.Join(t.TempDir(), "source")
+	check(t, os.WriteFile(source, image, 0o600))
+	s.atoll("volume", "import", source, "ballast")
+	s.atoll("volume", "import", rawStream(t, 0, image[:16<<20]), "more")
+	hasSource := func() bool { _, err := os.Stat(source); return err == nil }
+	isFull := func() bool { return strings.Contains(h.call("storage_info", "images"), `"avail":0,`) }
+	remove := func(volid string) {
+		same(t, "error of the removal", h.try("vdisk_free", volid).Error, "") // It warns of the writes that did not fit.
+		s.atoll("trash", "purge", "--all", "--yes")
+		await(t, "there is space", func() bool { return !isFull() })
 	}
-	same(t, "error of a copy that fits", copyAndFinish().Error, "")
-	f, err := os.OpenFile(h.activate(disk, nil), os.O_WRONLY|syscall.O_SYNC, 0)
-	check(t, err)
-	defer f.Close()
-	for chunk := bytes.Repeat([]byte{1}, 1<<20); err == nil; {
-		_, err = f.Write(chunk)
-	}
-	t.Log(err)
-	f.Close()
-	await(t, "no space is left", func() bool { return strings.Contains(h.call("storage_info", "images"), `"avail":0,`) })
+
+	late := h.awaitTask(h.call("move_unused", source, 100, 3), "")
+	same(t, "a late copy has left its source", hasSource(), true)
+	same(t, "a late copy ends with "+late.Status, strings.Contains(late.Status, "still wait after 3 seconds"), true)
+	await(t, "no space is left", isFull)
 	h.refuses("the cluster is full", "vdisk_alloc", "vms", 101, "raw", nil, 1024)
-	if reply := copyAndFinish(); reply.Error == "" || !strings.Contains(reply.Warnings, "lacks writes") {
-		t.Errorf("a copy that does not fit ends with %+v", reply)
-	}
-	same(t, "error of removing the copy", h.try("vdisk_free", target).Error, "")
-	same(t, "error of the removal", h.try("vdisk_free", disk).Error, "") // It warns of the writes that did not fit.
-	same(t, "disks after the removal", h.disks(100), "[]")
-	s.atoll("trash", "purge", "--all", "--yes")
-	await(t, "a new disk fits", func() bool { return h.try("vdisk_alloc", "vms", 101, "raw", nil, 1024).Error == "" })
+	h.call("set_flush_seconds", 1)
+	h.refuses("a quota is full", "volume_snapshot", "vms:vm-100-disk-0", "never")
+	h.refuses("a quota is full", "deactivate_volumes", []string{"vms:vm-100-disk-0"})
+	same(t, "size of a waiting disk", h.call("volume_size_info", "vms:vm-100-disk-0"), fmt.Sprint(len(image)))
+	h.call("set_flush_seconds", 40)
+	remove("vms:vm-100-disk-0")
+
+	stopped := h.call("move_unused", source, 102, 600)
+	check(t, syscall.Kill(-h.awaitTask(stopped, "Atoll: storing").PID, syscall.SIGTERM))
+	h.awaitTask(stopped, "")
+	same(t, "a stopped task has left its source", hasSource(), true)
+	remove("vms:vm-102-disk-0")
+
+	patient := h.call("move_unused", source, 103, 600)
+	h.awaitTask(patient, "Atoll: storing")
+	await(t, "the copy waits for space", func() bool { return h.waitsForSpace("vm-103-disk-0") || !hasSource() })
+	same(t, "a waiting copy has left its source", hasSource(), true)
+	s.atoll("rm", "ballast", "more", "--now", "--yes")
+	same(t, "end of the move", h.awaitTask(patient, "").Status, "OK")
+	same(t, "a stored copy has left its source", hasSource(), false)
+	got, err := s.command("volume", "export", "pve/vm-103-disk-0", "-", "--format", "raw").Output()
+	check(t, err)
+	same(t, "the copy equals its source", bytes.Equal(got, image), true)
 }

@@ -109,6 +109,11 @@ func pveGuest(t *testing.T, c *pveCluster) {
 	one.call("volume_snapshot", disk, "running")
 	source.qmp("cont", "{}")
 
+	// At its quota, the guest waits for space.
+	one.server.atoll("quota", "pve/vm-700-disk-0", "1M")
+	await(t, "the guest waits for space", func() bool { return one.waitsForSpace("vm-700-disk-0") })
+	one.server.atoll("quota", "pve/vm-700-disk-0", "none")
+
 	// With all servers gone, the guest can only wait.
 	source.progress()
 	restartServers(c)

@@ -191,6 +191,32 @@ func (h *pveHost) deactivate(volid string) {
 	h.call("deactivate_volumes", []string{volid})
 }
 
+// pveTask is a worker of Proxmox. PID is 0 once it has ended.
+type pveTask struct {
+	PID         int
+	Log, Status string
+}
+
+// awaitTask waits until a running task has logged these words, or without words until it has ended.
+func (h *pveHost) awaitTask(upid, words string) (task pveTask) {
+	t := h.c.t
+	t.Helper()
+	await(t, "the task has got on", func() bool {
+		check(t, json.Unmarshal([]byte(h.call("task", upid)), &task))
+		return task.PID == 0 || words != "" && strings.Contains(task.Log, words)
+	})
+	if task.PID == 0 && words != "" {
+		t.Fatalf("the task has ended early:\n%s", task.Log)
+	}
+	return task
+}
+
+// waitsForSpace reports whether the helper of a disk has logged a shortage.
+func (h *pveHost) waitsForSpace(disk string) bool {
+	log, _ := os.ReadFile(h.run + "/atoll/attach/pve%" + disk + ".log") // A disk without a helper does not wait.
+	return strings.Contains(string(log), "wait for space")
+}
+
 func (h *pveHost) outside(path string) string { return h.run + strings.TrimPrefix(path, "/run") }
 
 // write puts text at the start of a disk, which stays attached.

@@ -35,6 +35,9 @@ func TestPlugin(t *testing.T) {
 	if got := run(t, "dpkg-deb", "--field", dir+"/plugin.deb", "Version"); got != "1.2.3~dev-1\n" {
 		t.Errorf("the package has the version %q", got)
 	}
+	if got := run(t, "cat", dir+"/usr/share/doc/atoll-proxmox/copyright"); !strings.Contains(got, "License: Apache-2.0") || !strings.Contains(got, "AGPL") {
+		t.Errorf("the package has this copyright file:\n%s", got)
+	}
 	t.Log(run(t, "perl", "-T", "-I"+dir+"/usr/share/perl5", "-Itestdata", "testdata/plugin.t", t.TempDir()))
 }
 

@@ -11,32 +11,33 @@ use Scalar::Util qw(tainted);
 use Test::More;
 
 our @EXPORT_OK = qw(runs fails error taint);
-our ($API, $QUORUM, %MEMBERS, %GUESTS) = (15, 1);
+our ($API, $QUORUM, $TASK, %MEMBERS, %GUESTS) = (15, 1);
 
 my (@script, @unexpected);
 
 BEGIN {
-    $INC{"PVE/$_.pm"} = __FILE__ for qw(Tools Cluster INotify Storage/Plugin);    ## no critic (RequireLocalizedPunctuationVars)
+    $INC{"PVE/$_.pm"} = __FILE__ for qw(Tools Cluster INotify RESTEnvironment Storage/Plugin);    ## no critic (RequireLocalizedPunctuationVars)
 }
 
 sub PVE::Storage::APIVER () { return $API }
 sub PVE::Cluster::get_members () { return \%MEMBERS }
 sub PVE::Cluster::get_vmlist () { return { ids => \%GUESTS } }
 sub PVE::INotify::nodename () { return 'here' }
+sub PVE::RESTEnvironment::is_worker (@) { return $TASK }
 sub PVE::Cluster::check_cfs_quorum (@) { return $QUORUM }
 sub PVE::Storage::Plugin::find_free_diskname ($class, $storeid, $scfg, $vmid, @) { return "vm-$vmid-disk-9" }
 
-# An answer is a value for standard output, or a function that acts and returns the exit status.
+# An answer is a value for standard output, undef for none, or a function that acts and returns the exit status.
 sub PVE::Tools::run_command ($argv, %io) {
     die "Insecure dependency in exec\n" if grep { tainted($_) } @$argv, $io{timeout};
-    my $command = join ' ', @$argv[1 .. $#$argv - 5];
+    my $command = $argv->[0] =~ /setsid/ ? "$argv->[3] for $io{timeout}s" : join ' ', @$argv[1 .. $#$argv - 5];
     my ($expected, $answer) = splice @script, 0, 2;
     if ($command ne ($expected // '')) {
         push @unexpected, $command;
         die "unexpected command\n";
     }
     return $answer->(%io) if ref $answer eq 'CODE';
-    $io{outfunc}->(taint(JSON::PP::encode_json($answer)));
+    $io{outfunc}->(taint(JSON::PP::encode_json($answer))) if $answer;
     return 0;
 }
 
@@ -65,9 +66,14 @@ sub fails ($words, $code, @commands) {
     return like($error, qr/\AAtoll: [^\n]*\Q$words\E[^\n]*\n\z/, "'$words' is the error");
 }
 
-sub play ($what, $code, @commands) {
+sub expect (@commands) {
     @script = @commands;
     @unexpected = ();
+    return;
+}
+
+sub play ($what, $code, @commands) {
+    expect(@commands);
     my @results;
     my $error = eval { @results = $code->(); 1 } ? '' : $@;
     is_deeply({ missing => \@script, unexpected => \@unexpected }, { missing => [], unexpected => [] }, "commands of: $what")

@@ -4,6 +4,7 @@
 
 use v5.36;
 
+use POSIX ();
 use Scalar::Util qw(tainted);
 use Test::More;
 
@@ -22,10 +23,21 @@ my $this_host = Atoll::Proxmox::Fence::this_host();
 
 my @space = (status => { usableTotalBytes => 100, usableFreeBytes => 30 });
 my @detach = ("volume detach $volume" => error('NOT_EXIST'));
-my $attach = "volume attach $volume --scope --io-timeout 1000h";
+my @flush = ('/bin/sync for 40s' => undef);
+my @drop_cache = ('/sbin/blockdev for 40s' => undef);
+my @discard = ("volume detach $volume --force" => {});
+my $timeout = sub (%) { die "command failed: got timeout\n" };
+my $io_error = sub (%io) { $io{errfunc}->('sync: Input/output error'); 1 };
 
 # A file stands for the device, and this test's parent for the helper.
 my $device = { device => "$dir/device", pid => getppid, id => 'a1' };
+my @attach = attach($volume);
+
+sub attach ($name, $answer = undef) {
+    my $link = "$dir/run/disks/$name";
+    my $helper = sub (%io) { symlink $device->{device}, $link; $io{outfunc}->(taint(JSON::PP::encode_json($device))); 0 };
+    return ("volume attach $name --scope --wait-for-space --io-timeout 1000h --link $link" => $answer // $helper);
+}
 
 sub put ($file, $text) {
     open(my $handle, '>', $file) or die "$file: $!\n";
@@ -47,9 +59,24 @@ sub attached_on (@hosts) {
     return ("volume info $volume" => { attachments => [map { { host => $_, id => 'a1' } } @hosts] });
 }
 
-# gone_with is a detachment whose helper ends with an error.
+# gone_with is the answer to a detachment whose helper ends with an error.
 sub gone_with ($message) {
-    return ("volume detach $volume" => sub (%io) { put("$dir/run/records/$volume", '0 a1'); error('IO', "detach $volume: $message")->(%io) });
+    return sub (%io) { unlink "$dir/run/disks/$volume"; error('IO', $message)->(%io) };
+}
+
+# in_task runs code in a worker of Proxmox, and returns how that has ended and the last line of its log.
+sub in_task ($code) {
+    my $pid = fork // die "fork: $!\n";
+    if (!$pid) {
+        local ($Scripted::TASK, $SIG{TERM}) = (1, sub (@) { die "interrupted\n" });
+        open(STDOUT, '>', "$dir/log") or POSIX::_exit(2);
+        open(STDERR, '>&', \*STDOUT) or POSIX::_exit(2);
+        STDOUT->autoflush(1);
+        say eval { $code->(); 1 } ? 'went on' : "went on after $@";
+        POSIX::_exit(0);
+    }
+    waitpid $pid, 0;
+    return "$? " . (split /\n/, contents("$dir/log"))[-1];
 }
 
 sub entry ($path, $kind = 'volume') {
@@ -58,11 +85,14 @@ sub entry ($path, $kind = 'volume') {
 
 sub activate () { return $plugin->activate_volume('vms', $scfg, $disk, undef, {}, {}) }
 sub deactivate () { return $plugin->deactivate_volume('vms', $scfg, $disk, undef, {}) }
+sub size () { return scalar $plugin->volume_size_info($scfg, 'vms', $disk) }
 sub free () { return $plugin->free_image('vms', $scfg, $disk, 0, 'raw') }
 
 sub alloc ($name, $kib, $format = 'raw') {
     return $plugin->alloc_image('vms', $scfg, 100, $format, $name, taint($kib));
 }
+
+my @size = ("volume info $volume" => entry($volume));
 
 subtest configuration => sub {
     for my $case ([11, 11], [15, 15], [16, 15]) {
@@ -91,6 +121,7 @@ subtest names => sub {
 subtest sizes => sub {
     my %bytes = (528 => 540_672, 8 << 20 => 8 << 30, 4.5 => 8192, 64 << 30 => 64 << 40);
     runs("$_ KiB", sub { alloc($disk, $_) }, @space, "volume create $volume $bytes{$_}B" => {}) for keys %bytes;
+    is(runs('size', \&size, @size), 4096, 'the size');
     runs('growth', sub { $plugin->volume_resize($scfg, 'vms', $disk, 5120, 1) }, "volume resize $volume 8192B" => {});
     fails('cannot be resized', sub { $plugin->volume_resize($scfg, 'vms', $disk, 8192, 0, 'snap') });
     is_deeply([runs('status', sub { $plugin->status('vms', $scfg, {}) }, @space)], [100, 30, 70, 1], 'usable space');
@@ -118,10 +149,10 @@ subtest errors => sub {
 
 subtest devices => sub {
     put($device->{device}, "\0" x 4096);
-    runs('activation', \&activate, $attach => $device);
-    is(readlink $plugin->filesystem_path($scfg, $disk), $device->{device}, 'the link');
-    runs('a second activation', \&activate, $attach => error('EXIST'), attached_on($this_host));
-    runs('activation after a fence', \&activate, $attach => error('EXIST'), attached_on(), @detach, $attach => $device);
+    runs('activation', \&activate, @attach);
+    runs('a second activation', \&activate, attach($volume, error('EXIST')), attached_on($this_host), @drop_cache);
+    fails('still wait after 40 seconds', \&activate, attach($volume, error('EXIST')), attached_on($this_host), $drop_cache[0] => $timeout);
+    runs('activation after a fence', \&activate, attach($volume, error('EXIST')), attached_on(), @discard, @attach);
     fails('its device on this host has not', sub { $plugin->volume_resize($scfg, 'vms', $disk, 8192, 1) }, "volume resize $volume 8192B" => {});
 
     my $user = opened($device->{device});
@@ -130,83 +161,79 @@ subtest devices => sub {
     my $lock = Atoll::Proxmox::Device::lock_device($volume);
     fails('another task', \&deactivate);
     close $lock;
-    fails('mounted', \&deactivate, "volume detach $volume" => error('BUSY', 'mounted'));
+    fails('mounted', \&deactivate, @flush, "volume detach $volume" => error('BUSY', 'mounted'));
     ok(-l $plugin->filesystem_path($scfg, $disk), 'a failed deactivation keeps the link');
-    runs('deactivation', \&deactivate, @detach);
+    runs('deactivation', \&deactivate, @flush, @detach);
     ok(!-l $plugin->filesystem_path($scfg, $disk), 'deactivation removes the link');
 };
 
 subtest flushing => sub {
-    my $syncs = 0;
-    local *IO::Handle::sync = sub (@) { ++$syncs };
-    runs('activation', \&activate, $attach => $device);
-    runs('the size', sub { $plugin->volume_size_info($scfg, 'vms', $disk) }, "volume info $volume" => entry($volume));
-    is($syncs, 1, 'a copied disk is flushed');
-    runs('snapshot', sub { $plugin->volume_snapshot($scfg, 'vms', $disk, 'a') },
-        "snapshot $volume\@pve-a" => sub (%) { is($syncs, 2, 'a flush precedes the snapshot'); 0 });
-    for my $case (['<', 3, 'a reader does not keep a copy from being flushed'], ['+<', 3, "a running guest's disk is not flushed"]) {
-        my $user = opened($device->{device}, $case->[0]);
-        runs('the size', sub { $plugin->volume_size_info($scfg, 'vms', $disk) }, "volume info $volume" => entry($volume));
-        is($syncs, $case->[1], $case->[2]);
-    }
-    runs('deactivation', \&deactivate, @detach);
-};
+    my $snapshot = sub { $plugin->volume_snapshot($scfg, 'vms', $disk, 'a') };
+    runs('activation', \&activate, @attach);
+    runs("the size of another process's disk", \&size, @size);
+    runs('snapshot', $snapshot, @flush, "snapshot $volume\@pve-a" => {});
+    fails('has lost writes (sync: Input/output error)', $snapshot, $flush[0] => $io_error);
+    fails('still wait after 40 seconds', $_, $flush[0] => $timeout) for $snapshot, \&deactivate;
+    fails('still wait', \&deactivate, $flush[0] => sub (%) { -1 });    # A signal has interrupted the wait.
+    runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'a') }, @discard, attached_on(), "restore $volume\@pve-a --discard" => {});
 
-subtest 'lost writes' => sub {
-    my $warnings = '';
-    local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
-    local *IO::Handle::sync = sub (@) { 0 };
-    runs('activation', \&activate, $attach => $device);
-    fails('lacks writes', sub { $plugin->volume_size_info($scfg, 'vms', $disk) });
-    my $size = $plugin->volume_size_info($scfg, 'vms', $disk);
-    like($warnings, qr/lacks writes/, "the task's log has the cause");
-    fails('lacks writes', $_) for sub { "size=$size" }, sub { int $size }, sub { $size / 1024 }, sub { !!$size };
-    runs('deactivation', \&deactivate, @detach);
-
-    my @failed = gone_with('flush volume: no space; the device is gone, but volume still counts as attached');
-    my $template = sub { $plugin->create_base('vms', $scfg, $disk) };
-    for my $call (\&deactivate, $template) {
-        runs('activation', \&activate, $attach => $device);
-        fails('flush volume', $call, @failed);
+    for my $call (\&deactivate, sub { $plugin->create_base('vms', $scfg, $disk) }) {
+        runs('activation', \&activate, @attach);
+        fails('has lost writes', $call, $flush[0] => $io_error, @discard);
         ok(!-l $plugin->filesystem_path($scfg, $disk), 'the link is gone');
     }
-    runs('activation', \&activate, $attach => $device);
-    runs('activation after a fence', \&activate, $attach => error('EXIST'), attached_on(), @failed, $attach => $device);
-    runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'a') }, @failed, attached_on(), "restore $volume\@pve-a --discard" => {});
-    runs('activation', \&activate, $attach => $device);
-    runs('removal', \&free, @failed, attached_on(), "rm $volume" => {});
+    local $SIG{__WARN__} = sub ($text) { is($text, "Atoll: no space\n", 'the warning') };
+    runs('activation', \&activate, @attach);
+    runs('removal', \&free, $discard[0] => gone_with('no space'), attached_on(), "rm $volume" => {});
+};
+
+subtest copies => sub {
+    my $store = '/bin/sync for 3600s';
+    my @begin = (@space, "volume create $volume 4096B" => {}, @attach);
+    my $copy = sub ($fill) { alloc($disk, 4); activate(); my $user = $fill->(); size() };
+    my $task = sub ($fill, @commands) { in_task(sub { Scripted::expect(@begin, @commands); $copy->($fill) }) };
+    my $nothing = sub { };
+    is($task->($nothing, $store => undef, @size), '0 went on', 'a stored copy');
+    is($task->(sub { opened($device->{device}, '+<') }, @size), '0 went on', "a running guest's copy");
+    like($task->(sub { opened($device->{device}) }, $store => $io_error), qr/\A256 TASK ERROR: Atoll: .* has lost writes/, 'a failed copy');
+    like($task->($nothing, $store => $timeout), qr/\A256 TASK ERROR: .* still wait .*; remove this incomplete disk\z/, 'a late copy');
+    like($task->($nothing, $store => sub (%) { kill 'TERM', $$; sleep 60 }), qr/\A15 Atoll: storing/, 'a stopped task');
+    like($task->(sub { unlink "$dir/run/disks/$volume" }), qr/\A256 TASK ERROR: .* has ended/, 'a copy whose device has gone');
+
+    fails('has lost writes', sub { $copy->($nothing) }, @begin, $store => $io_error);
+    runs("a daemon's later call", \&size, @size);
+    runs('deactivation', \&deactivate, @flush, @detach);
 };
 
 subtest leftovers => sub {
     my $status = sub { $plugin->status('vms', $scfg, {}) };
     my $age = sub { utime 1, 1, "$dir/run/records/$volume" };
-    runs('activation', \&activate, $attach => $device);
+    runs('activation', \&activate, @attach);
     $age->();
     runs('an unknown guest', $status, @space);
     local $Scripted::GUESTS{100} = { node => 'here' };
     runs('a local guest', $status, @space);
 
     $Scripted::GUESTS{100}{node} = 'elsewhere';
-    runs('activation for a migration', \&activate, $attach => error('EXIST'), attached_on($this_host));
+    runs('activation for a migration', \&activate, attach($volume, error('EXIST')), attached_on($this_host), @drop_cache);
     runs('a guest that is about to arrive', $status, @space);
     $age->();
     my $user = opened($device->{device});
     runs('a long migration', $status, @space);
     close $user;
     $age->();
-    runs('a guest that has left', $status, @space, @detach);
+    runs('a guest that has left', $status, @space, '/bin/sync for 0s' => undef, @detach);
 };
 
 subtest snapshots => sub {
     my ($version, $map) = ("$volume\@pve-last", sub { $plugin->map_volume('vms', $scfg, $disk, taint('last')) });
-    my $attach_version = "volume attach $version --scope --io-timeout 1000h";
     my $versions = sub ($number) { ("versions $volume" => { versions => [{ name => 'pve-last', mediumId => 'm', number => $number, time => 't' }] }) };
     runs('snapshot', sub { $plugin->volume_snapshot($scfg, 'vms', $disk, taint('last')) }, "snapshot $version" => {});
     runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'last') }, @detach, attached_on(), "restore $version --discard" => {});
-    runs('mapping', $map, $versions->(1), $attach_version => $device);
-    runs('mapping again', $map, $versions->(1), $attach_version => error('EXIST'));
-    runs('mapping a replaced one', $map, $versions->(2), $attach_version => error('EXIST'), "volume detach $version" => {}, $attach_version => $device);
-    runs('removal', \&free, "volume detach $version" => error('NOT_EXIST'), @detach, attached_on(), "rm $volume" => {});
+    runs('mapping', $map, $versions->(1), attach($version));
+    runs('mapping again', $map, $versions->(1), attach($version, error('EXIST')), @drop_cache);
+    runs('mapping a replaced one', $map, $versions->(2), attach($version, error('EXIST')), "volume detach $version --force" => {}, attach($version));
+    runs('removal', \&free, @flush, "volume detach $version" => error('NOT_EXIST'), @detach, attached_on(), "rm $volume" => {});
 };
 
 subtest templates => sub {
@@ -242,26 +269,26 @@ subtest records => sub {
     # The helper ends, but cannot tell the cluster.
     my $warnings = '';
     local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
-    runs('activation', \&activate, $attach => $device);
-    runs('deactivation in an outage', \&deactivate, gone_with('the device is gone, but it still counts'));
-    is($warnings, "Atoll: detach $volume: the device is gone, but it still counts\n", 'the warning');
+    runs('activation', \&activate, @attach);
+    runs('deactivation in an outage', \&deactivate, @flush, $detach[0] => gone_with('it still counts'));
+    is($warnings, "Atoll: it still counts\n", 'the warning');
     runs('the next activation', $start, @space, 'volume ls' => { volumes => [] });
 };
 
 subtest streams => sub {
     my $image = "\0" x (1 << 20) . 'tail';
     my $import = sub { $plugin->volume_import($scfg, 'vms', opened("$dir/stream"), $disk, 'raw+size', undef, undef, 0, 0) };
-    my @begin = ('ls pve' => error('NOT_EXIST'), @space, "volume create $volume 1052672B" => {}, $attach => $device);
+    my @begin = ('ls pve' => error('NOT_EXIST'), @space, "volume create $volume 1052672B" => {}, @attach);
     put("$dir/stream", pack('Q<', length $image) . $image);
     put($device->{device}, 'kept');
-    is(runs('import', $import, @begin, @detach), "vms:$disk", 'the imported disk');
+    is(runs('import', $import, @begin, '/bin/sync for 3600s' => undef, @detach), "vms:$disk", 'the imported disk');
     ok(contents($device->{device}) eq 'kept' . substr($image, 4), 'zeros are skipped, and data is written');
 
-    runs('export', sub { $plugin->volume_export($scfg, 'vms', opened("$dir/out", '>'), $disk, 'raw+size', undef, undef, 0) }, $attach => $device, @detach);
+    runs('export', sub { $plugin->volume_export($scfg, 'vms', opened("$dir/out", '>'), $disk, 'raw+size', undef, undef, 0) }, @attach, @flush, @detach);
     ok(contents("$dir/out") eq pack('Q<', length $image) . contents($device->{device}), 'the export');
 
     put("$dir/stream", pack('Q<', length $image) . 'short');
-    fails('ends early', $import, @begin, @space, @detach, attached_on(), "rm $volume --now --yes" => {});
+    fails('ends early', $import, @begin, @discard, attached_on(), "rm $volume --now --yes" => {});
     fails('already exists', $import, 'ls pve' => { entries => [entry($volume)] });
     fails('with its snapshots', sub { $plugin->volume_export($scfg, 'vms', undef, $disk, 'raw+size', undef, undef, 1) });
 };

@@ -13,4 +13,6 @@ done
 hostname "$name"
 mount -n -t overlay overlay -o "lowerdir=$root/usr:/usr" /usr
 mount -n --bind "$run" /run
+mount -n -t tmpfs tmpfs /var/log # Proxmox keeps the logs of its tasks there.
+mkdir -p /var/log/pve/tasks/{{0..9},{A..F}}
 exec env -i perl -T -I"$here" -I"$sources/pve-storage/src" -I"$sources/pve-common/src" "$here/daemon.pl" "$cluster"

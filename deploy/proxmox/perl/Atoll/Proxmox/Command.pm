@@ -1,6 +1,6 @@
 package Atoll::Proxmox::Command;
 
-# This module runs the program atoll, which finds this host's server at its local socket.
+# This module runs programs, above all atoll, which finds this host's server at its local socket.
 # What it returns is tainted.
 
 use v5.36;
@@ -10,7 +10,7 @@ use JSON::PP ();
 
 use PVE::Tools ();
 
-our @EXPORT_OK = qw(atoll fail);
+our @EXPORT_OK = qw(atoll fail run_abandonable);
 
 my $PROGRAM = '/usr/bin/atoll';
 
@@ -56,6 +56,23 @@ sub atoll ($args, %options) {
     return $answer if %$answer || ($status == 0 && $output =~ /\A(?:\{\})?\s*\z/);
     fail("cannot run $PROGRAM; install the package atoll on this host") if $status < 0 && !-x $PROGRAM;
     return fail("$command gave no valid answer (exit status $status)" . join('', map { ": $_" } @errors));
+}
+
+# run_abandonable runs a program that cannot be killed while it waits for a device. It returns the program's
+# error, an empty string for success, or undef if it has not finished. Proxmox waits for what it has killed
+# after a timeout, so setsid stands in between.
+sub run_abandonable ($seconds, @command) {
+    my @errors;
+    my $status = eval {
+        PVE::Tools::run_command(
+            ['/usr/bin/setsid', '--fork', '--wait', @command],
+            errfunc => sub ($line) { push @errors, $line },
+            timeout => $seconds,
+            noerr => 1,
+        );
+    };
+    return if ($status // -1) < 0;
+    return $status ? join('; ', @errors) || "exit status $status" : '';
 }
 
 # decode returns a JSON object, or an empty one for any other text.

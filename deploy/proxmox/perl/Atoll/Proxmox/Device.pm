@@ -3,7 +3,10 @@ package Atoll::Proxmox::Device;
 # This module keeps the block devices of this host. A name is Atoll's: DIRECTORY/VOLUME for a
 # writable device, and DIRECTORY/VOLUME@VERSION for a read-only one. Callers check and untaint it.
 #
-# Each device has a link, which Proxmox knows as its path, and a record of what was attached.
+# Each device has a record of what was attached. Its helper keeps the link that Proxmox knows as its path.
+#
+# A device waits for a full cluster as for an unreachable one. If it failed a write, Linux would drop
+# the cached page, and a program that never flushes would not learn of that.
 
 use v5.36;
 
@@ -11,18 +14,17 @@ use Fcntl qw(:flock O_RDONLY SEEK_END S_IWUSR);
 use File::Basename qw(dirname);
 use File::Glob qw(bsd_glob);
 use File::Path qw(make_path);
-use IO::Handle ();
 use List::Util qw(any first);
 use Time::HiRes ();
 
-use Atoll::Proxmox::Command qw(atoll fail);
+use Atoll::Proxmox::Command qw(atoll fail run_abandonable);
 
 our $RUN_DIR = '/run/atoll-proxmox';
 
-# These bound the waits for a lock, for a device to grow, and for its last user to close it.
-our %WAIT_SECONDS = (lock => 120, grow => 30, close => 5);
+# These bound the waits for a lock, for a device to grow, for its last user to close it, and for a flush.
+our %WAIT_SECONDS = (lock => 120, grow => 30, close => 5, flush => 40);
 
-# A guest pauses while its volume is unreachable, for the longest time that Atoll allows.
+# A guest pauses while its volume is unreachable or full, for the longest time that Atoll allows.
 my $IO_TIMEOUT = '1000h';
 
 # A program opens its device within this time after the activation.
@@ -31,9 +33,6 @@ my $IDLE_SECONDS = 300;
 # A helper takes up to a minute to open its volume.
 my $ATTACH_SECONDS = 75;
 
-# This ioctl of linux/fs.h writes back and drops a device's cached pages.
-my $BLKFLSBUF = 0x1261;
-
 sub path ($name) {
     return "$RUN_DIR/disks/$name";
 }
@@ -41,6 +40,11 @@ sub path ($name) {
 sub is_attached ($name) {
     my ($helper) = read_record($name);
     return $helper && -l path($name);
+}
+
+# has_ended reports whether a device has gone without this module's doing.
+sub has_ended ($name) {
+    return -e "$RUN_DIR/records/$name" && !is_attached($name);
 }
 
 # attached_versions returns the names of a volume's read-only devices.
@@ -56,7 +60,7 @@ sub attached_in ($directory) {
 # attach returns the path of a working device. It never fences another host.
 sub attach ($name) {
     my $lock = lock_device($name);
-    my @command = ('volume', 'attach', $name, '--scope', '--io-timeout', $IO_TIMEOUT);
+    my @command = ('volume', 'attach', $name, '--scope', '--wait-for-space', '--io-timeout', $IO_TIMEOUT, '--link', file_in('disks', $name));
     my $version = $name =~ /@/ ? version_id($name) : undef;
     my $device = atoll(\@command, allow => 'EXIST', seconds => $ATTACH_SECONDS);
     if (!$device && is_current($name, $version)) {
@@ -73,8 +77,9 @@ sub attach ($name) {
     return path($name);
 }
 
-# detach removes a device if there is one, unless a program uses it. It also dies if the device has
-# gone without its last writes, unless the option "discard" says that nobody needs them.
+# detach removes a device if there is one. It dies and keeps the device if a program uses it, or if its
+# writes are not stored within the option "seconds". It also dies if the device has lost writes. The
+# option "discard" says that nobody needs them.
 sub detach ($name, %options) {
     my $lock = lock_device($name);
     return detach_locked($name, %options);
@@ -86,7 +91,7 @@ sub detach_if_idle ($name) {
     my $lock = lock_device($name);
     return if !is_idle($name);
     mark_used($name);    # This delays the next attempt.
-    detach_locked($name) if !find_user($name);
+    detach_locked($name, seconds => $WAIT_SECONDS{close}) if !find_user($name);
     return;
 }
 
@@ -108,16 +113,28 @@ sub await_size ($name, $bytes) {
 
 # flush stores what this host has cached for its device, if there is one. Linux does that at a device's
 # last close, but the helper keeps this one open.
-sub flush ($name) {
-    return if !is_attached($name);
-    open_device($name, O_RDONLY)->sync or fail("$name lacks writes that could not be stored ($!); is the cluster or a quota full?");
+sub flush ($name, $seconds = undef) {
+    my $loss = lost_writes($name, $seconds);
+    fail($loss) if $loss;
     return;
 }
 
-# flush_if_closed leaves a device to the program that writes to it, since a flush waits for as long as a guest would.
-sub flush_if_closed ($name) {
-    return if any { ((lstat $_)[2] // 0) & S_IWUSR } descriptors($name);
-    return flush($name);
+# lost_writes flushes a device, and says whether it has lost writes. It dies if they are still waiting.
+sub lost_writes ($name, $seconds) {
+    return if !is_attached($name);
+    my $error = write_back($name, $seconds, '/bin/sync') or return;
+    return "$name has lost writes ($error)";
+}
+
+# write_back runs a program that waits for a device's cached writes, and returns its error.
+sub write_back ($name, $seconds, @program) {
+    $seconds //= $WAIT_SECONDS{flush};
+    return run_abandonable($seconds, @program, path($name))
+        // fail("$name has writes that still wait after $seconds seconds, because the cluster or a quota is full, or Atoll is unreachable");
+}
+
+sub has_writer ($name) {
+    return any { ((lstat $_)[2] // 0) & S_IWUSR } descriptors($name);
 }
 
 sub size ($name) {
@@ -143,24 +160,29 @@ sub detach_locked ($name, %options) {
     my $user;
     poll($WAIT_SECONDS{close}, sub { !($user = find_user($name)) })
         or fail("$name is still in use on this host, by $user");
+    my $loss = $options{discard} ? undef : lost_writes($name, $options{seconds});
+
+    # No write that matters is left, so an error that ends the device can only concern the cluster's record.
     my $was_attached = is_attached($name);
-    my $error = eval { atoll(['volume', 'detach', $name], allow => 'NOT_EXIST'); 1 } ? '' : $@;
+    my @force = $was_attached && ($options{discard} || $loss) ? '--force' : ();
+    my $error = eval { atoll(['volume', 'detach', $name, @force], allow => 'NOT_EXIST'); 1 } ? '' : $@;
     die $error if $error && (!$was_attached || is_attached($name));
     unlink path($name), file_in('records', $name);
-    return if !$error;
-
-    # The device is gone, but during an outage the cluster may not have heard of that. A failed flush comes first in the error.
-    unlink checked_file(dirname($name));
-    die $error if !$options{discard} && $error !~ /\AAtoll: detach \S+ the device is gone, but/;
-    warn $error;
+    if ($error) {
+        unlink checked_file(dirname($name));
+        warn $error;
+    }
+    fail($loss) if $loss;
     return;
 }
 
-# find_user describes a process that has the device open, apart from its helper.
+# find_user describes a process that has the device open, apart from its helper and from abandoned flushes.
 sub find_user ($name) {
-    my ($file) = descriptors($name);
-    my ($pid) = ($file // '') =~ /(\d+)/ or return;
-    return "process $pid (" . read_line("/proc/$pid/comm") . ')';
+    for my $pid (map { /(\d+)/ } descriptors($name)) {
+        my $program = read_line("/proc/$pid/comm");
+        return "process $pid ($program)" if $program !~ /\A(?:sync|blockdev)\z/;
+    }
+    return;
 }
 
 # descriptors returns the device's links in /proc, apart from its helper's. Their modes say how they were opened.
@@ -190,19 +212,17 @@ sub version_id ($name) {
 
 # drop_cache forgets what this host has read, because the guest may have run elsewhere since.
 sub drop_cache ($name) {
-    my $handle = open_device($name, O_RDONLY);
-    ioctl($handle, $BLKFLSBUF, 0) or fail("cannot flush the device of $name: $!") if -b $handle;
+    my $error = write_back($name, undef, '/sbin/blockdev', '--flushbufs');
+    fail("cannot drop the cache of $name ($error)") if $error;
     return;
 }
 
 sub write_record ($name, $device, $id) {
-    my ($node) = ($device->{device} // '') =~ m{\A(/[\w/.-]+)\z}a or fail("attaching $name gave no device");
-    my ($file, $link) = (file_in('records', $name), file_in('disks', $name));
+    fail("attaching $name gave no device") if !$device->{pid};
+    my $file = file_in('records', $name);
     open(my $handle, '>', $file) or fail("cannot write $file: $!");
     print {$handle} "$device->{pid} ", $id // '', "\n";
     close $handle or fail("cannot write $file: $!");
-    unlink $link;
-    symlink $node, $link or fail("cannot create $link: $!");
     return;
 }
 

@@ -6,7 +6,6 @@ package Atoll::Proxmox::Stream;
 use v5.36;
 
 use Fcntl qw(SEEK_CUR);
-use IO::Handle ();
 use List::Util qw(min);
 
 use Atoll::Proxmox::Command qw(fail);
@@ -17,7 +16,7 @@ sub read_size ($stream) {
     return unpack 'Q<', read_exactly($stream, 8);
 }
 
-# read_disk copies the contents to a blank device, and makes them durable. Zeros take no space.
+# read_disk copies the contents to a blank device. Zeros take no space.
 sub read_disk ($stream, $device, $bytes) {
     while ($bytes > 0) {
         my $chunk = read_exactly($stream, min($bytes, $CHUNK_BYTES));
@@ -28,7 +27,6 @@ sub read_disk ($stream, $device, $bytes) {
         }
         $bytes -= length $chunk;
     }
-    $device->sync or fail("cannot write the disk's data: $!");
     return;
 }
 

@@ -14,8 +14,8 @@ use POSIX qw(ceil);
 use Time::Local qw(timegm_modern);
 
 use Atoll::Proxmox::Command qw(atoll fail);
+use Atoll::Proxmox::Copy ();
 use Atoll::Proxmox::Device ();
-use Atoll::Proxmox::FailedSize ();
 use Atoll::Proxmox::Fence ();
 use Atoll::Proxmox::Stream ();
 use PVE::Cluster ();
@@ -180,11 +180,7 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
 
 sub volume_size_info ($class, $scfg, $storeid, $volname, $timeout = undef, @) {
     my $volume = volume_name($scfg, $volname);
-    if (my $error = failure_of(sub { Atoll::Proxmox::Device::flush_if_closed($volume) })) {
-        die $error if wantarray;
-        warn $error;
-        return Atoll::Proxmox::FailedSize->new($error);
-    }
+    Atoll::Proxmox::Copy::finish($volume);
     my %usage = usage(atoll(['volume', 'info', $volume], seconds => number($timeout || $QUERY_SECONDS)));
     return wantarray ? ($usage{size}, 'raw', $usage{used} // 0, undef, $usage{ctime}) : $usage{size};
 }
@@ -228,6 +224,7 @@ sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kib, @) {
     $name = $class->new_name($storeid, $scfg, $vmid, $name);
     require_space();
     atoll(['volume', 'create', volume_name($scfg, $name), "${bytes}B"]);
+    Atoll::Proxmox::Copy::begin(volume_name($scfg, $name));
     return $name;
 }
 
@@ -274,7 +271,8 @@ sub map_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
 }
 
 sub unmap_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
-    Atoll::Proxmox::Device::detach(device_name($scfg, $volname, $snapname));
+    my $name = device_name($scfg, $volname, $snapname);
+    Atoll::Proxmox::Device::detach($name, seconds => Atoll::Proxmox::Copy::flush_seconds($name));
     return 1;
 }
 
@@ -389,8 +387,6 @@ sub volume_import ($class, $scfg, $storeid, $stream, $volname, $format, $snapnam
     });
     return "$storeid:$name" if !$error;
 
-    # The kernel's NBD driver reports a full cluster as an I/O error.
-    $error = failure_of(\&require_space) || $error;
     my $cleanup = failure_of(sub { atoll(['rm', release_with_snapshots($scfg, $name, discard => 1), '--now', '--yes']) });
     warn $cleanup if $cleanup;
     die $error;
@@ -401,7 +397,7 @@ sub fill ($volume, $stream, $bytes) {
     my $device = Atoll::Proxmox::Device::open_device($volume, O_WRONLY);
     Atoll::Proxmox::Stream::read_disk($stream, $device, $bytes);
     close $device;
-    Atoll::Proxmox::Device::detach($volume);
+    Atoll::Proxmox::Device::detach($volume, seconds => Atoll::Proxmox::Copy::flush_seconds($volume));
     return;
 }
 
