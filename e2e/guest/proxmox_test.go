@@ -299,7 +299,7 @@ func pveFullCluster(t *testing.T, l *lab, sources string) {
 
 	late := h.awaitTask(h.call("move_unused", source, 100, 3), "")
 	same(t, "a late copy has left its source", hasSource(), true)
-	same(t, "a late copy ends with "+late.Status, strings.Contains(late.Status, "still wait after 3 seconds"), true)
+	same(t, "a late copy ends with "+late.Status, strings.Contains(late.Status, "still wait after up to 3 seconds"), true)
 	await(t, "no space is left", isFull)
 	h.refuses("the cluster is full", "vdisk_alloc", "vms", 101, "raw", nil, 1024)
 	h.call("set_flush_seconds", 1)

@@ -30,6 +30,8 @@ sub PVE::Storage::Plugin::find_free_diskname ($class, $storeid, $scfg, $vmid, @)
 # An answer is a value for standard output, undef for none, or a function that acts and returns the exit status.
 sub PVE::Tools::run_command ($argv, %io) {
     die "Insecure dependency in exec\n" if grep { tainted($_) } @$argv, $io{timeout};
+    my @launcher = splice @$argv, 0, scalar @Atoll::Proxmox::Command::LAUNCHER;
+    die "no launcher\n" if "@launcher" ne "@Atoll::Proxmox::Command::LAUNCHER";
     my $command = $argv->[0] =~ /setsid/ ? "$argv->[3] for $io{timeout}s" : join ' ', @$argv[1 .. $#$argv - 5];
     my ($expected, $answer) = splice @script, 0, 2;
     if ($command ne ($expected // '')) {

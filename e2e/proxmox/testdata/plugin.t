@@ -147,11 +147,20 @@ subtest errors => sub {
     runs('a degraded cluster', $status, status => sub (%io) { $io{outfunc}->('{"usableTotalBytes":1,"usableFreeBytes":1}'); 1 });
 };
 
+subtest launcher => sub {
+    local %ENV = (PATH => '/usr/bin:/bin');
+    my (undef, $inherited) = POSIX::pipe();
+    my @probe = ('/bin/sh', '-c', "test -e /proc/self/fd/$inherited && exit 3 || exit 4");
+    is(system(@probe) >> 8, 3, 'a plain child inherits a pipe');
+    is(system(@Atoll::Proxmox::Command::LAUNCHER, @probe) >> 8, 4, 'a launched one does not');
+    is(system(@Atoll::Proxmox::Command::LAUNCHER, "$dir/absent") >> 8, 127, 'a missing program');
+};
+
 subtest devices => sub {
     put($device->{device}, "\0" x 4096);
     runs('activation', \&activate, @attach);
     runs('a second activation', \&activate, attach($volume, error('EXIST')), attached_on($this_host), @drop_cache);
-    fails('still wait after 40 seconds', \&activate, attach($volume, error('EXIST')), attached_on($this_host), $drop_cache[0] => $timeout);
+    fails('still wait after up to 40 seconds', \&activate, attach($volume, error('EXIST')), attached_on($this_host), $drop_cache[0] => $timeout);
     runs('activation after a fence', \&activate, attach($volume, error('EXIST')), attached_on(), @discard, @attach);
     fails('its device on this host has not', sub { $plugin->volume_resize($scfg, 'vms', $disk, 8192, 1) }, "volume resize $volume 8192B" => {});
 
@@ -173,7 +182,7 @@ subtest flushing => sub {
     runs("the size of another process's disk", \&size, @size);
     runs('snapshot', $snapshot, @flush, "snapshot $volume\@pve-a" => {});
     fails('has lost writes (sync: Input/output error)', $snapshot, $flush[0] => $io_error);
-    fails('still wait after 40 seconds', $_, $flush[0] => $timeout) for $snapshot, \&deactivate;
+    fails('still wait after up to 40 seconds', $_, $flush[0] => $timeout) for $snapshot, \&deactivate;
     fails('still wait', \&deactivate, $flush[0] => sub (%) { -1 });    # A signal has interrupted the wait.
     runs('rollback', sub { $plugin->volume_snapshot_rollback($scfg, 'vms', $disk, 'a') }, @discard, attached_on(), "restore $volume\@pve-a --discard" => {});
 
@@ -182,6 +191,9 @@ subtest flushing => sub {
         fails('has lost writes', $call, $flush[0] => $io_error, @discard);
         ok(!-l $plugin->filesystem_path($scfg, $disk), 'the link is gone');
     }
+    runs('activation', \&activate, @attach);
+    fails('flush failed', \&deactivate, @flush, $detach[0] => gone_with('flush failed'));
+
     local $SIG{__WARN__} = sub ($text) { is($text, "Atoll: no space\n", 'the warning') };
     runs('activation', \&activate, @attach);
     runs('removal', \&free, $discard[0] => gone_with('no space'), attached_on(), "rm $volume" => {});
@@ -270,8 +282,8 @@ subtest records => sub {
     my $warnings = '';
     local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
     runs('activation', \&activate, @attach);
-    runs('deactivation in an outage', \&deactivate, @flush, $detach[0] => gone_with('it still counts'));
-    is($warnings, "Atoll: it still counts\n", 'the warning');
+    runs('deactivation in an outage', \&deactivate, @flush, $detach[0] => gone_with("detach $volume: the device is gone, but it still counts"));
+    is($warnings, "Atoll: detach $volume: the device is gone, but it still counts\n", 'the warning');
     runs('the next activation', $start, @space, 'volume ls' => { volumes => [] });
 };
 
@@ -286,6 +298,12 @@ subtest streams => sub {
 
     runs('export', sub { $plugin->volume_export($scfg, 'vms', opened("$dir/out", '>'), $disk, 'raw+size', undef, undef, 0) }, @attach, @flush, @detach);
     ok(contents("$dir/out") eq pack('Q<', length $image) . contents($device->{device}), 'the export');
+
+    {
+        my $read_disk = \&Atoll::Proxmox::Stream::read_disk;
+        local *Atoll::Proxmox::Stream::read_disk = sub (@args) { $read_disk->(@args); unlink "$dir/run/disks/$volume" };
+        fails('has ended', $import, @begin, @detach, @detach, attached_on(), "rm $volume --now --yes" => {});
+    }
 
     put("$dir/stream", pack('Q<', length $image) . 'short');
     fails('ends early', $import, @begin, @discard, attached_on(), "rm $volume --now --yes" => {});

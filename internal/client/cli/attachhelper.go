@@ -106,6 +106,9 @@ func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, sign
 			if !errors.Is(err, atoll.ErrBusy) {
 				return err
 			}
+			if dev.released != nil && dev.released() {
+				err = errors.Join(err, removeLink(at))
+			}
 			log.Warn("device not detached", "err", err)
 		}
 	}
@@ -180,6 +183,7 @@ type localDevice struct {
 	warnings  []string
 	detach    func() error
 	resize    func(size int64) error
+	released  func() bool     // released, if not nil, reports whether path may soon be another's although detach has failed.
 	done      <-chan struct{} // done is closed if the device stops by itself; it is nil if that cannot happen.
 }
 
@@ -256,5 +260,5 @@ func fuseDevice(d attach.Disk, sector int) (localDevice, error) {
 		}
 		return errors.Join(err, os.Remove(dir))
 	}
-	return localDevice{path: dev.Path, way: "FUSE file and loop device", detach: detach, resize: dev.Resize}, nil
+	return localDevice{path: dev.Path, way: "FUSE file and loop device", detach: detach, released: dev.Released, resize: dev.Resize}, nil
 }

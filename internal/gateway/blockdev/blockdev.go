@@ -142,6 +142,9 @@ func (a *Attached) Detach() error {
 	return a.err
 }
 
+// Released reports whether Detach has given up the loop device, whose number is free once its last user closes it.
+func (a *Attached) Released() bool { return a.let.Load() }
+
 // Resize gives the block device the size that its Device has now.
 func (a *Attached) Resize(int64) error {
 	var stat unix.Statx_t // the kernel takes the size from the file's cached attributes

@@ -20,6 +20,13 @@ my $DEFAULT_SECONDS = 40;
 # The program is killed if it overruns its own timeout by this much.
 my $GRACE_SECONDS = 5;
 
+# Each program starts through this command, which closes the descriptors that Proxmox lets it inherit. Otherwise a
+# device's helper would keep a task's control pipe open, and "qm" would wait for it.
+our @LAUNCHER = (
+    '/usr/bin/perl', '-MPOSIX=', '-e',
+    'POSIX::close($_) for grep { $_ > 2 } map { /(\d+)$/ } glob "/proc/self/fd/*"; exec { $ARGV[0] } @ARGV; exit 127',
+);
+
 # fail dies with one line, which Proxmox shows as the result of a task.
 sub fail ($text) {
     die 'Atoll: ' . ($text =~ s/\s*\n\s*/; /gr) . "\n";
@@ -32,7 +39,7 @@ sub atoll ($args, %options) {
     my ($output, @errors) = ('');
     my $status = eval {
         PVE::Tools::run_command(
-            [$PROGRAM, @$args, '--output', 'json', '--quiet', '--timeout', "${seconds}s"],
+            [@LAUNCHER, $PROGRAM, @$args, '--output', 'json', '--quiet', '--timeout', "${seconds}s"],
             outfunc => sub ($line) { $output .= "$line\n" },
             errfunc => sub ($line) { push @errors, $line },
             timeout => $seconds + $GRACE_SECONDS,
@@ -54,7 +61,7 @@ sub atoll ($args, %options) {
     # "status" answers, and also exits with an error, while the cluster is degraded.
     my $answer = decode($output);
     return $answer if %$answer || ($status == 0 && $output =~ /\A(?:\{\})?\s*\z/);
-    fail("cannot run $PROGRAM; install the package atoll on this host") if $status < 0 && !-x $PROGRAM;
+    fail("cannot run $PROGRAM; install the package atoll on this host") if $status == 127 && !-x $PROGRAM;
     return fail("$command gave no valid answer (exit status $status)" . join('', map { ": $_" } @errors));
 }
 
@@ -65,7 +72,7 @@ sub run_abandonable ($seconds, @command) {
     my @errors;
     my $status = eval {
         PVE::Tools::run_command(
-            ['/usr/bin/setsid', '--fork', '--wait', @command],
+            [@LAUNCHER, '/usr/bin/setsid', '--fork', '--wait', @command],
             errfunc => sub ($line) { push @errors, $line },
             timeout => $seconds,
             noerr => 1,

@@ -28,9 +28,16 @@ sub is_own ($volume) {
     return ($allocator{$volume} // 0) == $$;
 }
 
-# flush_seconds returns the deadline for a flush of this process's copy, or undef for another disk.
-sub flush_seconds ($volume) {
-    return is_own($volume) ? $FLUSH_SECONDS : undef;
+# detach removes a device. For this process's copy it waits longer, and dies if the device has ended before.
+sub detach ($name) {
+    return Atoll::Proxmox::Device::detach($name) if !is_own($name);
+    my $has_ended = Atoll::Proxmox::Device::has_ended($name);
+    Atoll::Proxmox::Device::detach($name, seconds => $FLUSH_SECONDS);
+    return $has_ended ? fail_as_ended($name) : undef;
+}
+
+sub fail_as_ended ($volume) {
+    return fail("the device of $volume has ended, and may have lost writes");
 }
 
 # finish returns once a disk that this process has allocated is stored. Otherwise it ends the task,
@@ -51,7 +58,7 @@ sub finish ($volume) {
 }
 
 sub store ($volume) {
-    fail("the device of $volume has ended, and may have lost writes") if Atoll::Proxmox::Device::has_ended($volume);
+    fail_as_ended($volume) if Atoll::Proxmox::Device::has_ended($volume);
     return Atoll::Proxmox::Device::flush($volume, $FLUSH_SECONDS);
 }
 

@@ -91,7 +91,7 @@ sub detach_if_idle ($name) {
     my $lock = lock_device($name);
     return if !is_idle($name);
     mark_used($name);    # This delays the next attempt.
-    detach_locked($name, seconds => $WAIT_SECONDS{close}) if !find_user($name);
+    detach_locked($name, seconds => $WAIT_SECONDS{close}) if !descriptors($name);
     return;
 }
 
@@ -130,7 +130,7 @@ sub lost_writes ($name, $seconds) {
 sub write_back ($name, $seconds, @program) {
     $seconds //= $WAIT_SECONDS{flush};
     return run_abandonable($seconds, @program, path($name))
-        // fail("$name has writes that still wait after $seconds seconds, because the cluster or a quota is full, or Atoll is unreachable");
+        // fail("$name has writes that still wait after up to $seconds seconds: the cluster or a quota is full, Atoll is unreachable, or the task was stopped");
 }
 
 sub has_writer ($name) {
@@ -161,18 +161,19 @@ sub detach_locked ($name, %options) {
     poll($WAIT_SECONDS{close}, sub { !($user = find_user($name)) })
         or fail("$name is still in use on this host, by $user");
     my $loss = $options{discard} ? undef : lost_writes($name, $options{seconds});
-
-    # No write that matters is left, so an error that ends the device can only concern the cluster's record.
     my $was_attached = is_attached($name);
     my @force = $was_attached && ($options{discard} || $loss) ? '--force' : ();
     my $error = eval { atoll(['volume', 'detach', $name, @force], allow => 'NOT_EXIST'); 1 } ? '' : $@;
     die $error if $error && (!$was_attached || is_attached($name));
     unlink path($name), file_in('records', $name);
-    if ($error) {
-        unlink checked_file(dirname($name));
-        warn $error;
-    }
+    unlink checked_file(dirname($name)) if $error;
     fail($loss) if $loss;
+    return if !$error;
+
+    # Linux reports a lost write only once to new descriptors, so the helper's own flush may be the last to know of it.
+    # Its error comes before the one of an outage, in which the cluster has merely not heard of the detachment.
+    die $error if !$options{discard} && $error !~ /\AAtoll: detach \S+ the device is gone, but/;
+    warn $error;
     return;
 }
 

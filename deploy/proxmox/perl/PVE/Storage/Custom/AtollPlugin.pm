@@ -271,8 +271,7 @@ sub map_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
 }
 
 sub unmap_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
-    my $name = device_name($scfg, $volname, $snapname);
-    Atoll::Proxmox::Device::detach($name, seconds => Atoll::Proxmox::Copy::flush_seconds($name));
+    Atoll::Proxmox::Copy::detach(device_name($scfg, $volname, $snapname));
     return 1;
 }
 
@@ -397,7 +396,7 @@ sub fill ($volume, $stream, $bytes) {
     my $device = Atoll::Proxmox::Device::open_device($volume, O_WRONLY);
     Atoll::Proxmox::Stream::read_disk($stream, $device, $bytes);
     close $device;
-    Atoll::Proxmox::Device::detach($volume, seconds => Atoll::Proxmox::Copy::flush_seconds($volume));
+    Atoll::Proxmox::Copy::detach($volume);
     return;
 }
 
