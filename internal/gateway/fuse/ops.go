@@ -514,7 +514,7 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntry
 	r = r.of(&in.NodeId)
 	defer r.done()
 	return status(r.c.ReadDir(r.node(in.NodeId), in.Offset, func(e *fs.Entry) bool {
-		return out.AddDirEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
+		return r.unlisted(in.NodeId, e) || out.AddDirEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
 	}))
 }
 
@@ -539,8 +539,8 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		}
 		return o != nil
 	}
-	if r.asks && begun.IsZero() || !r.c.Browsed(dir) {
-		return status(r.c.ReadDir(dir, in.Offset, func(e *fs.Entry) bool { return add(e, nil) }))
+	if r.asks && begun.IsZero() || !r.c.Browsed(dir) || r.hasShareState(in.NodeId) { // ReadDirAttr would hold an unlisted entry.
+		return status(r.c.ReadDir(dir, in.Offset, func(e *fs.Entry) bool { return r.unlisted(in.NodeId, e) || add(e, nil) }))
 	}
 	return status(r.c.ReadDirAttr(dir, in.Offset, add))
 }

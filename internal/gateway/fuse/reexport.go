@@ -76,6 +76,15 @@ func (r *raw) commitForNFS(p []byte) error {
 	return nil
 }
 
+// hasShareState reports whether a node is the top directory of an NFS share, where shares keep their locks and clients.
+func (r *raw) hasShareState(id uint64) bool { return r.nfsExport && r.node(id) == r.root }
+
+// unlisted reports whether listings of a directory leave out an entry. NFS-Ganesha cannot hide a name, so a client's
+// "chown -R" or "rsync --delete" would otherwise break the share.
+func (r *raw) unlisted(dir uint64, e *fs.Entry) bool {
+	return r.hasShareState(dir) && (e.Name == ".atoll-nfs" || e.Name == ".atoll-smb")
+}
+
 // namedByTime returns a List and a Find for names such as @GMT-2026.12.28-19.11.48. Such a name means the last
 // version of that second. Find still knows the usual names.
 func namedByTime(v Versions) (list func() []string, find func(string) (uint64, error)) {

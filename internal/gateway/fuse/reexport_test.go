@@ -172,6 +172,18 @@ func TestExportedListingGivesSameHandle(t *testing.T) {
 	})
 }
 
+// The shares' own directories are missing only from the top listing of an exported mount, and still have their names.
+func TestExportedListingOmitsShareState(t *testing.T) {
+	p := newPrimary(t)
+	exported := p.mount(false, Options{Flags: FlagNFSExport}).Dir()
+	shell(t, exported, "mkdir -p .atoll-nfs .atoll-smb d/.atoll-nfs; touch .atoll-nfs/lock $(seq 300)")
+	for dir, want := range map[string]int{exported: 301, exported + "/d": 1, exported + "/.atoll-nfs": 1, p.mount(false, Options{}).Dir(): 303} {
+		if entries, err := os.ReadDir(dir); len(entries) != want {
+			t.Errorf("%s lists %d entries, want %d: %v", dir, len(entries), want, err)
+		}
+	}
+}
+
 func TestVersionsNamedByTime(t *testing.T) {
 	noon := time.Date(2026, 12, 28, 13, 0, 0, 0, time.FixedZone("", 3600))
 	list, find := namedByTime(Versions{
