@@ -4,6 +4,12 @@
 programs=(tgtd tgtadm) default_port=3260 device=
 export TGT_IPC_SOCKET=$dir/control
 
+chap_user=${CHAP_USER:-} chap_secret=${CHAP_SECRET:-}
+unset CHAP_SECRET
+# Some initiators take a secret of no other length.
+[[ -z $chap_user$chap_secret || $chap_user =~ ^[[:alnum:].:_-]{1,223}$ && $chap_secret =~ ^[[:alnum:]]{12,16}$ ]] ||
+  refuse "want both CHAP_USER, of letters, digits and . : _ -, and CHAP_SECRET, of 12 to 16 letters and digits"
+
 attach() { atoll volume attach --quiet --exclusive --output json -- "$medium" >"$dir/attachment.json"; }
 
 acquire() {
@@ -34,6 +40,10 @@ start() {
   # With direct I/O, tgt's VERIFY and ORWRITE fail.
   admin --mode logicalunit --op new --tid 1 --lun 1 --backing-store "$device" --bstype rdwr --bsoflags sync
   admin --mode logicalunit --op update --tid 1 --lun 1 --params "vendor_id=Atoll,product_id=volume,scsi_id=$serial,scsi_sn=$serial,thin_provisioning=1"
+  if [ -n "$chap_user" ]; then
+    admin --mode account --op new --user "$chap_user" --password "$chap_secret"
+    admin --mode account --op bind --tid 1 --user "$chap_user"
+  fi
   for client in $clients; do admin --mode target --op bind --tid 1 --initiator-address "$client"; done
   admin --mode portal --op new --param "portal=$address:$port"
 }

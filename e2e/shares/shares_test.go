@@ -133,6 +133,7 @@ func TestPages(t *testing.T) {
 		stranger.fails(command, refusal)
 		client.run(command)
 	}
+	client.run("listing=$(nfs-ls 'nfs://10.0.0.1/photos?version=4') && [[ $listing != *.atoll* ]]")
 	checkPreviousVersions(server, client)
 	checkRestore(server, client)
 
@@ -145,6 +146,11 @@ func TestPages(t *testing.T) {
 	client.until("nfs-cat nfs://10.0.0.1/photos/kept && echo =", "kept=")
 	client.run("smbclient //10.0.0.1/docs -U alice -c 'get report got'")
 	client.run("qemu-img convert -f raw -O raw iscsi://10.0.0.1" + target + " got && cmp -n 1000000 got /usr/bin/bash")
+
+	s.follow(blocksOf(t, "iscsi", "Require a password")...)
+	client.fails("qemu-img info iscsi://10.0.0.1"+target, "Authentication failure")
+	client.fails("qemu-img info iscsi://alice%0123456789abcdef@10.0.0.1"+target, "Authentication failure")
+	client.run("qemu-img info iscsi://alice%" + server.run(". /etc/atoll/iscsi-disk1.conf && echo $CHAP_SECRET") + "@10.0.0.1" + target)
 
 	// The script is stopped, so that Samba outlives its mount.
 	server.run("systemctl kill --kill-who=main --signal=STOP atoll-smb@docs && umount --lazy /run/atoll-shares/smb-docs/files")
@@ -167,6 +173,7 @@ func checkRefusals(server *host) {
 		server.fails("env "+settings+" bash /usr/share/atoll/shares/share.sh nfs mistake", cause)
 	}
 	server.fails("bash /usr/share/atoll/shares/share.sh smb Homes", "Samba reserves this name")
+	server.fails("CHAP_SECRET=0123456789abcdef bash /usr/share/atoll/shares/share.sh iscsi mistake", "want both CHAP_USER")
 	removal, err := os.ReadFile("../../deploy/packaging/preremove.sh")
 	must(server.t, err)
 	server.fails("set -- remove\n"+string(removal), "atoll-iscsi@disk1.service\natoll-nfs@photos.service\natoll-smb@docs.service\n")
