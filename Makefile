@@ -153,7 +153,12 @@ suites-shares:    ## smbtorture and iscsi-test-cu on shares, and an NFS share wh
 	@bash scripts/packages.sh && bash scripts/packages.sh samba-testsuite libiscsi-bin
 	CI=true ATOLL_SHARE_SUITES=1 $(GO) test -vet=off -count=1 -timeout 1h -v -run 'TestCutOffMachine|TestSmbtorture|TestISCSISuite' ./e2e/shares
 
-.PHONY: suites-proxmox
+.PHONY: suites-nfs suites-proxmox
+
+suites-nfs:       ## Linux's NFS client in QEMU: git, SQLite, a failover, and pjdfstest from the folder ATOLL_SUITES (needs root)
+	@[ -x "$$ATOLL_SUITES/pjdfstest/pjdfstest" ] || { echo 'suites-nfs: ATOLL_SUITES names no folder with a built pjdfstest/' >&2; exit 1; }
+	@bash scripts/packages.sh && bash scripts/packages.sh nfs-common kmod
+	CI=true ATOLL_SHARE_SUITES=1 ATOLL_SUITES=$$(realpath "$$ATOLL_SUITES") $(GO) test -vet=off -count=1 -timeout 2h -v -run TestLinux ./e2e/shares
 
 suites-proxmox:   ## the plugin through Proxmox's own storage library, from the folder ATOLL_SUITES, with three servers and QEMU (needs root)
 	@GO=$(GO) bash scripts/suites-proxmox.sh

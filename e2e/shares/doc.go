@@ -4,4 +4,5 @@
 // network is a bridge to the other hosts of its test. A page's shell block runs on the hosts that its first line names.
 //
 // "make suites-shares" runs other projects' suites, and a machine that is cut off from its cluster.
+// "make suites-nfs" runs Linux's own NFS client, in a QEMU guest on the same bridge.
 package shares

@@ -283,7 +283,7 @@ func movePrimaries(to *host) {
 
 // A machine that still reaches the clients, but not the cluster, leaves the share to another. Later a restart moves it back.
 func TestCutOffMachine(t *testing.T) {
-	requireSuites(t)
+	requireSuites(t, "suites-shares")
 	s := newSite(t, 3, 1)
 	first, second := s.hosts[0], s.hosts[1]
 	first.run("atoll fs create photos")

@@ -12,10 +12,10 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// requireSuites skips a test unless "make suites-shares" runs it.
-func requireSuites(t *testing.T) {
+// requireSuites skips a test unless this target of make runs it.
+func requireSuites(t *testing.T, target string) {
 	if os.Getenv("ATOLL_SHARE_SUITES") == "" {
-		tiertest.Separate(t, "make suites-shares")
+		tiertest.Separate(t, "make "+target)
 	}
 }
 
@@ -50,7 +50,7 @@ func compare(client *host, onAtoll, onLocal string, parse func(output string) ma
 func TestSmbtorture(t *testing.T) {
 	const tests = `smb2.lock base.lock base.delete base.charset base.fdpass base.unlink base.attr base.trans2 base.dir1 base.dir2 base.deny3
 		base.tcon base.rw1 base.open base.rename base.chkpath base.xcopy base.openattr base.properties base.mangle base.samba3error`
-	requireSuites(t)
+	requireSuites(t, "suites-shares")
 	need(t, "smbtorture")
 	s := newSite(t, 1, 3)
 	server := s.hosts[0]
@@ -78,7 +78,7 @@ func TestSmbtorture(t *testing.T) {
 // The local disk is a loop device, which a second tgtd serves in the same way. The tests of WRITE SAME are left out: tgt
 // syncs each of their 65,536 blocks.
 func TestISCSISuite(t *testing.T) {
-	requireSuites(t)
+	requireSuites(t, "suites-shares")
 	need(t, "iscsi-test-cu")
 	s := newSite(t, 1, 3)
 	server, local := s.hosts[0], s.hosts[1]
