@@ -112,6 +112,10 @@ take_address() {
 
 drop_address() { [ -z "$interface" ] || ! has_address || ip address delete "$address/32" dev "$interface"; }
 
+# A connection that is closed without its address lingers for minutes, and would swallow its client's packets if the address came
+# back. Older kernels can destroy it only while its server runs.
+drop_connections() { [ -z "$interface" ] || ss --kill --tcp state connected src "$address:$port" >/dev/null 2>&1 || true; }
+
 # The address goes first, so that clients wait and see no server that is shutting down.
 finish() {
   set +e
@@ -119,6 +123,7 @@ finish() {
   [ -z "$waiting" ] || kill "$waiting"
   [ -z "$floater" ] || { kill "$floater" && wait "$floater"; }
   [ -z "$floater" ] || drop_address
+  [ -z "$server" ] || drop_connections
   [ -z "$server" ] || { stop && wait "$server"; }
   release
 }
@@ -145,5 +150,6 @@ while interruptibly held; do
   kill -0 "$server" && kill -0 "${floater:-$server}" || fail "a server has ended"
   interruptibly sleep 1
 done
+drop_connections
 kill -KILL "$server" # It could only answer with errors.
 fail "$medium was restored, unmounted or taken over"

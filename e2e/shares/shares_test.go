@@ -315,5 +315,10 @@ func TestCutOffMachine(t *testing.T) {
 	first.until(status, "standing by")
 	second.run("systemctl restart atoll-nfs@photos")
 	movesTo(first, second)
+	for _, h := range []*host{first, second} { // A client that came back from the same port would get no reset.
+		if left := h.run("ss -Htn state fin-wait-1 src 10.0.0.10"); left != "" {
+			t.Errorf("host%d has kept connections from before it lost the address:\n%s", h.number, left)
+		}
+	}
 	c.checkLock("10.0.0.10")
 }
