@@ -61,7 +61,7 @@ sub attached_on (@hosts) {
 
 # gone_with is the answer to a detachment whose helper ends with an error.
 sub gone_with ($message) {
-    return sub (%io) { unlink "$dir/run/disks/$volume"; error('IO', $message)->(%io) };
+    return sub (%io) { unlink "$dir/run/disks/$volume"; put("$dir/run/records/$volume", "0 a1\n"); error('IO', $message)->(%io) };
 }
 
 # in_task runs code in a worker of Proxmox, and returns how that has ended and the last line of its log.
@@ -172,6 +172,8 @@ subtest devices => sub {
     close $lock;
     fails('mounted', \&deactivate, @flush, "volume detach $volume" => error('BUSY', 'mounted'));
     ok(-l $plugin->filesystem_path($scfg, $disk), 'a failed deactivation keeps the link');
+    fails('busy', \&free, $discard[0] => sub (%io) { unlink "$dir/run/disks/$volume"; error('BUSY', 'busy')->(%io) });
+    symlink $device->{device}, "$dir/run/disks/$volume";
     runs('deactivation', \&deactivate, @flush, @detach);
     ok(!-l $plugin->filesystem_path($scfg, $disk), 'deactivation removes the link');
 };
@@ -212,9 +214,12 @@ subtest copies => sub {
     like($task->($nothing, $store => sub (%) { kill 'TERM', $$; sleep 60 }), qr/\A15 Atoll: storing/, 'a stopped task');
     like($task->(sub { unlink "$dir/run/disks/$volume" }), qr/\A256 TASK ERROR: .* has ended/, 'a copy whose device has gone');
 
-    fails('has lost writes', sub { $copy->($nothing) }, @begin, $store => $io_error);
+    fails('has lost writes', sub { $copy->($nothing) }, @begin, $flush[0] => $io_error);
     runs("a daemon's later call", \&size, @size);
     runs('deactivation', \&deactivate, @flush, @detach);
+
+    put("$dir/run/records/$volume", "0 a1\n");
+    runs('a new disk whose name was detached by hand', sub { alloc($disk, 4); size() }, @begin[0 .. 3], @size);
 };
 
 subtest leftovers => sub {
@@ -288,6 +293,7 @@ subtest records => sub {
 };
 
 subtest streams => sub {
+    local $Scripted::TASK = 1;
     my $image = "\0" x (1 << 20) . 'tail';
     my $import = sub { $plugin->volume_import($scfg, 'vms', opened("$dir/stream"), $disk, 'raw+size', undef, undef, 0, 0) };
     my @begin = ('ls pve' => error('NOT_EXIST'), @space, "volume create $volume 1052672B" => {}, @attach);

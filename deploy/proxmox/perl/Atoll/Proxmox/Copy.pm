@@ -20,6 +20,7 @@ our $FLUSH_SECONDS = 3600;
 my %allocator;
 
 sub begin ($volume) {
+    Atoll::Proxmox::Device::forget_if_ended($volume);
     $allocator{$volume} = $$;
     return;
 }
@@ -28,11 +29,11 @@ sub is_own ($volume) {
     return ($allocator{$volume} // 0) == $$;
 }
 
-# detach removes a device. For this process's copy it waits longer, and dies if the device has ended before.
+# detach removes a device. It dies if the device of this process's copy has ended before, and a task waits longer for its own.
 sub detach ($name) {
     return Atoll::Proxmox::Device::detach($name) if !is_own($name);
     my $has_ended = Atoll::Proxmox::Device::has_ended($name);
-    Atoll::Proxmox::Device::detach($name, seconds => $FLUSH_SECONDS);
+    Atoll::Proxmox::Device::detach($name, seconds => PVE::RESTEnvironment->is_worker ? $FLUSH_SECONDS : undef);
     return $has_ended ? fail_as_ended($name) : undef;
 }
 
@@ -46,20 +47,20 @@ sub finish ($volume) {
     return if !is_own($volume) || Atoll::Proxmox::Device::has_writer($volume);
     if (!PVE::RESTEnvironment->is_worker) {
         delete $allocator{$volume};
-        return store($volume);
+        return store($volume, undef);
     }
 
     # Proxmox's handlers only die, which it would ignore here too.
     local @SIG{qw(HUP INT PIPE QUIT TERM)} = ('DEFAULT') x 5;
     say "Atoll: storing $volume, which waits while the cluster or a quota is full";
-    return if eval { store($volume); 1 };
+    return if eval { store($volume, $FLUSH_SECONDS); 1 };
     print {*STDERR} 'TASK ERROR: ', $@ =~ s/\n?\z/; remove this incomplete disk\n/r;
     return POSIX::_exit(1);
 }
 
-sub store ($volume) {
+sub store ($volume, $seconds) {
     fail_as_ended($volume) if Atoll::Proxmox::Device::has_ended($volume);
-    return Atoll::Proxmox::Device::flush($volume, $FLUSH_SECONDS);
+    return Atoll::Proxmox::Device::flush($volume, $seconds);
 }
 
 1;

@@ -47,6 +47,12 @@ sub has_ended ($name) {
     return -e "$RUN_DIR/records/$name" && !is_attached($name);
 }
 
+# forget_if_ended drops the record of an earlier disk that had a new one's name.
+sub forget_if_ended ($name) {
+    unlink "$RUN_DIR/records/$name" if has_ended($name);
+    return;
+}
+
 # attached_versions returns the names of a volume's read-only devices.
 sub attached_versions ($volume) {
     return map { m{/(\Q$volume\E@[\w.-]+)\z}a } bsd_glob(path($volume) . '@*');
@@ -164,7 +170,8 @@ sub detach_locked ($name, %options) {
     my $was_attached = is_attached($name);
     my @force = $was_attached && ($options{discard} || $loss) ? '--force' : ();
     my $error = eval { atoll(['volume', 'detach', $name, @force], allow => 'NOT_EXIST'); 1 } ? '' : $@;
-    die $error if $error && (!$was_attached || is_attached($name));
+    my ($helper) = read_record($name);
+    die $error if $error && (!$was_attached || $helper);
     unlink path($name), file_in('records', $name);
     unlink checked_file(dirname($name)) if $error;
     fail($loss) if $loss;
