@@ -223,8 +223,19 @@ func (c *commitsBench) untarTrials(ctx context.Context) []trial {
 		}},
 		ofLone("untar at another server", goal{}, func() (float64, error) { return c.untar(ctx, c.far) }),
 		ofLone("untar beside a writer", goal{least: 0.7}, func() (float64, error) { return c.untarBesideWriter(ctx) }),
-		ofLone("two untars together", goal{least: 0.7}, func() (float64, error) { return c.untar(ctx, c.near, c.far) }),
+		ofLone("two untars together", goal{least: 0.7}, func() (float64, error) { return c.twoUntars(ctx) }),
 	}
+}
+
+// twoUntars also counts the batches for an entry.
+func (c *commitsBench) twoUntars(ctx context.Context) (float64, error) {
+	before, first := c.Servers[0].Metric(ctx, "atoll_append_batches_total")
+	begun := time.Now()
+	rate, err := c.untar(ctx, c.near, c.far)
+	entries := rate * time.Since(begun).Seconds()
+	after, last := c.Servers[0].Metric(ctx, "atoll_append_batches_total")
+	c.table.add("two untars together: batches", "per entry", goal{}, (after-before)/entries)
+	return rate, errors.Join(first, err, last)
 }
 
 // untar has each mount unpack the archive into new directories for a time, and returns the entries per second of all.
