@@ -14,7 +14,7 @@ import (
 // The cluster has a level, too, which only rises: what it does not cover yet is not
 // written. So servers of two releases run side by side while a cluster is upgraded one
 // by one, and a release can be taken back until the upgrade is finalized.
-const Level = 7
+const Level = 8
 
 // These are the levels from which features can be used; docs/admin/upgrades.md lists them for operators.
 // Most are compared with Cluster.Level, because older servers would misread, ignore or drop what the feature stores.
@@ -67,6 +67,11 @@ const (
 	LevelWeakParent      = 7 // DefectWeakParent is recorded, which older servers would never clear.
 	LevelWebhook         = 7 // A cluster can have a webhook.
 	LevelLocate          = 7 // Process: it gives gateways the locations of data.
+
+	// Level 8 is not released yet.
+
+	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
+	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.
 )
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
