@@ -39,6 +39,8 @@
 //     be valid, even if the store ended the lease early (takeover.go).
 //   - K9: Every segment belongs to exactly one copyset, which State.CopysetOf finds. A split changes
 //     no segment's nodes, and no segment is registered on either half afterwards (splits.go).
+//   - K10: While a medium's lock holds, no transaction deletes the medium or shortens that lock. None lowers
+//     the redundancy of a medium that holds locks, or of an ancestor of one (locks.go).
 //
 // Session.mu is held for memory work only.
 package catalog

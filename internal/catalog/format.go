@@ -88,6 +88,9 @@ import (
 // The leader writes state/clock every five minutes, and at each jump: {"time":T,"jumps":[{"from":T,"to":T}]},
 // with the slowest server's times in RFC 3339, and at most 64 jumps. Release 0.4.0 ignores the key.
 //
+// From format level 8, a medium's record can have "lock":{"dated":T,"until":T}. It lasts as long as
+// any lock of the medium's versions: until that time, and longer by the jumps since its date.
+//
 // A segment belongs to the copyset that its id names, unless that was split (format
 // level 7). Start there with the lowest bit of the segment's hash, and take one bit for
 // each entry of "splits": at a 1, go on in that entry's record with the next bit. The

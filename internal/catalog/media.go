@@ -50,7 +50,7 @@ func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 
 // fresh fills in what a new medium's record lacks.
 func (c *Catalog) fresh(m Medium) Medium {
-	m.State, m.Rev = MediumLive, 0
+	m.State, m.Rev, m.Lock = MediumLive, 0, Lock{}
 	if m.ID == 0 {
 		m.ID = c.NextMediumID()
 	}
@@ -307,7 +307,7 @@ func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.Medium
 // more; never back. A clone may lose its parent and ancestors, when it needs
 // nothing of them. That removes its pin, as deleting does. ErrConflict if the record was changed
 // since, ErrExist if the new name is taken, ErrBusy while a medium that is to be
-// deleted is pinned, ErrInvalid for a changed kind or a bad value.
+// deleted is pinned, ErrLocked (K10), ErrInvalid for a changed kind or a bad value.
 func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("update medium: %w", err)
@@ -322,7 +322,7 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 		err = atoll.ErrConflict
 	}
 	if err == nil {
-		err = cmp.Or(checkChange(old, m), c.admitProps(old.Props, m))
+		err = cmp.Or(checkChange(old, m), c.admitProps(old.Props, m), c.checkLocks(ctx, old, m))
 	}
 	if err == nil && m.State == MediumDeleting && old.State == MediumDetached {
 		err = c.unpinned(ctx, m.ID)

@@ -18,6 +18,8 @@ type Overrides struct {
 	ReplicaTimeout time.Duration `json:"replicaTimeout,omitempty"`
 	MinReplicas    int           `json:"minReplicas,omitempty"` // It applies to media without a minimum of their own.
 
+	MaxLock time.Duration `json:"maxLock,omitempty"` // It caps the length of new locks. See State.CheckLockLength.
+
 	Webhook Webhook `json:"webhook,omitzero"`
 }
 

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -130,7 +131,7 @@ func (c *Catalog) RestoreMedium(ctx context.Context, id atoll.MediumID, name str
 }
 
 // PurgeMedium has a medium in the trash deleted for good; the controller does
-// the rest. ErrNotExist when it is not there.
+// the rest. ErrNotExist when it is not there; ErrLocked.
 func (c *Catalog) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, error) {
 	if err := c.State().Reconciled(); err != nil { // The medium may have left the trash since the backup.
 		return Medium{}, fmt.Errorf("purge medium %v: %w", id, err)
@@ -156,8 +157,9 @@ func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string
 		}
 		w := c.mark()
 		t := Txn{If: []Cmp{{Key: kv.Key, Rev: kv.Mod}}, Then: []Op{{Key: trashKey(id), Delete: true}}, Read: []string{recordKey(id)}}
-		if err == nil {
+		if old := m; err == nil {
 			err = change(&m, w, &t)
+			err = cmp.Or(err, c.checkLocks(ctx, old, m))
 		}
 		if err != nil {
 			return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)

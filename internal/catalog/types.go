@@ -421,6 +421,9 @@ type Medium struct {
 	RestoredFrom string `json:"restoredFrom,omitempty"`
 	// RestoredCopy is that copy's ID. Older servers drop it too.
 	RestoredCopy string `json:"restoredCopy,omitempty"`
+
+	// Lock lasts at least as long as the lock of each version, because it is extended first (K10).
+	Lock Lock `json:"lock,omitzero"`
 }
 
 // Base returns the medium's first own ordinal.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -51,6 +53,23 @@ func (c *Catalog) Usages(ctx context.Context, user string) (map[atoll.MediumID]i
 		return nil, fmt.Errorf("sum up what user %q has: %w", user, err)
 	}
 	return out, nil
+}
+
+// UsageOf adds up what some media take, as far as it was told.
+func (c *Catalog) UsageOf(ctx context.Context, media []Medium) (sum int64, err error) {
+	owners := map[atoll.MediumID]string{}
+	for _, m := range media {
+		owners[m.ID] = m.Owner
+	}
+	key := func(id atoll.MediumID) string { return usageKey(owners[id], id) }
+	usages, err := manyOf(ctx, c, slices.Sorted(maps.Keys(owners)), key, func(kv KeyValue) (u Usage, err error) {
+		err = decode(kv, &u)
+		return u, err
+	})
+	for _, u := range usages {
+		sum += u.Bytes
+	}
+	return sum, err
 }
 
 // bytesByMedium reads the Usage records whose keys are prefix and a medium's ID. A limit of 0 reads all.

@@ -94,7 +94,7 @@ const (
 //	16   8  parent version        24  8  place in the hot lane (check bits 0)
 //	32   8  sequence number       40  8  size in bytes
 //	48   8  bytes mapped          56  8  bytes only it has, -1 if not known
-//	64   4  epoch of the kind     68  4  flags: 1 deleting, 2 internal, 4 protected
+//	64   4  epoch of the kind     68  4  flags: 1 deleting, 2 internal, 4 protected, 8 locked
 //	72  20  root of the kind      92  4  length of the root
 //	96   2  length of name        98  2  length of memo
 //	100  2  number of properties 102  2  0

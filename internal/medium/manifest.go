@@ -186,6 +186,9 @@ func (m *Medium) draftVersions(d *draft) error {
 		if err := s.check(); err != nil {
 			return err
 		}
+		if err := m.checkLocks(d.man.Versions, &s); err != nil {
+			return err
+		}
 		d.man.Versions, d.man.CurParent, d.man.Release = s.Versions, s.CurParent, s.Release
 		d.man.LastNumber = max(d.man.LastNumber, s.LastNumber)
 		d.relist = true

@@ -28,6 +28,8 @@ const (
 	FlagInternal
 	// FlagProtected: not to be deleted before the flag is taken away.
 	FlagProtected
+	// FlagLocked says that the version has a Lock, which may have ended.
+	FlagLocked
 )
 
 // Version is a recorded state of a medium.

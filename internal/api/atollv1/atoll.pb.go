@@ -1046,6 +1046,8 @@ type GetStatusResponse struct {
 	Durability          string            `protobuf:"bytes,35,opt,name=durability,proto3" json:"durability,omitempty"`                               // in words: what is lost, or that nothing is
 	Availability        string            `protobuf:"bytes,36,opt,name=availability,proto3" json:"availability,omitempty"`                           // in words: what clients can do now
 	Classes             []*ClassSpace     `protobuf:"bytes,40,rep,name=classes,proto3" json:"classes,omitempty"`
+	LockedMedia         int32             `protobuf:"varint,41,opt,name=locked_media,json=lockedMedia,proto3" json:"locked_media,omitempty"` // media that hold locks, also in the trash
+	LockedBytes         int64             `protobuf:"varint,42,opt,name=locked_bytes,json=lockedBytes,proto3" json:"locked_bytes,omitempty"` // that these take with all their versions, one replica, as far as known
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1358,6 +1360,20 @@ func (x *GetStatusResponse) GetClasses() []*ClassSpace {
 		return x.Classes
 	}
 	return nil
+}
+
+func (x *GetStatusResponse) GetLockedMedia() int32 {
+	if x != nil {
+		return x.LockedMedia
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetLockedBytes() int64 {
+	if x != nil {
+		return x.LockedBytes
+	}
+	return 0
 }
 
 type FinalizeUpgradeRequest struct {
@@ -6027,11 +6043,14 @@ type Volume struct {
 	EffectiveMinReplicas int32                  `protobuf:"varint,46,opt,name=effective_min_replicas,json=effectiveMinReplicas,proto3" json:"effective_min_replicas,omitempty"` // its own or the cluster's, at most replicas; 0: none
 	// The redundancy of the data that a clone shares, if that tolerates fewer failures
 	// than its own. It is empty in lists.
-	SharedRedundancy string `protobuf:"bytes,47,opt,name=shared_redundancy,json=sharedRedundancy,proto3" json:"shared_redundancy,omitempty"`
-	Exclusive        bool   `protobuf:"varint,48,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // it admits one client at a time, and no restore while it has one
-	Granted          string `protobuf:"bytes,49,opt,name=granted,proto3" json:"granted,omitempty"`      // read or write if the caller has it by a grant
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	SharedRedundancy       string                 `protobuf:"bytes,47,opt,name=shared_redundancy,json=sharedRedundancy,proto3" json:"shared_redundancy,omitempty"`
+	Exclusive              bool                   `protobuf:"varint,48,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                          // it admits one client at a time, and no restore while it has one
+	Granted                string                 `protobuf:"bytes,49,opt,name=granted,proto3" json:"granted,omitempty"`                               // read or write if the caller has it by a grant
+	LockedUntil            *timestamppb.Timestamp `protobuf:"bytes,53,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"`    // when the last lock of a version ends; absent if none holds
+	ScheduleLock           *durationpb.Duration   `protobuf:"bytes,54,opt,name=schedule_lock,json=scheduleLock,proto3" json:"schedule_lock,omitempty"` // these two as in SetScheduleRequest
+	ScheduleSkipsUnchanged bool                   `protobuf:"varint,55,opt,name=schedule_skips_unchanged,json=scheduleSkipsUnchanged,proto3" json:"schedule_skips_unchanged,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
@@ -6433,6 +6452,27 @@ func (x *Volume) GetGranted() string {
 		return x.Granted
 	}
 	return ""
+}
+
+func (x *Volume) GetLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockedUntil
+	}
+	return nil
+}
+
+func (x *Volume) GetScheduleLock() *durationpb.Duration {
+	if x != nil {
+		return x.ScheduleLock
+	}
+	return nil
+}
+
+func (x *Volume) GetScheduleSkipsUnchanged() bool {
+	if x != nil {
+		return x.ScheduleSkipsUnchanged
+	}
+	return false
 }
 
 type Attachment struct {
@@ -8108,14 +8148,15 @@ type Version struct {
 	UniqueBytes   int64                  `protobuf:"varint,8,opt,name=unique_bytes,json=uniqueBytes,proto3" json:"unique_bytes,omitempty"` // that only this version holds; -1 = not counted
 	Last          bool                   `protobuf:"varint,9,opt,name=last,proto3" json:"last,omitempty"`
 	Release       bool                   `protobuf:"varint,10,opt,name=release,proto3" json:"release,omitempty"`
-	Protected     bool                   `protobuf:"varint,11,opt,name=protected,proto3" json:"protected,omitempty"`
-	Deleting      bool                   `protobuf:"varint,12,opt,name=deleting,proto3" json:"deleting,omitempty"` // removed, but clones or readers still hold it
-	Children      []string               `protobuf:"bytes,13,rep,name=children,proto3" json:"children,omitempty"`  // names of clones
-	Group         string                 `protobuf:"bytes,14,opt,name=group,proto3" json:"group,omitempty"`        // the same for versions made at one point
+	Protected     bool                   `protobuf:"varint,11,opt,name=protected,proto3" json:"protected,omitempty"` // also while it is locked
+	Deleting      bool                   `protobuf:"varint,12,opt,name=deleting,proto3" json:"deleting,omitempty"`   // removed, but clones or readers still hold it
+	Children      []string               `protobuf:"bytes,13,rep,name=children,proto3" json:"children,omitempty"`    // names of clones
+	Group         string                 `protobuf:"bytes,14,opt,name=group,proto3" json:"group,omitempty"`          // the same for versions made at one point
 	Properties    map[string]string      `protobuf:"bytes,15,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Medium        string                 `protobuf:"bytes,16,opt,name=medium,proto3" json:"medium,omitempty"` // name
 	MediumId      string                 `protobuf:"bytes,17,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"`
 	Internal      bool                   `protobuf:"varint,18,opt,name=internal,proto3" json:"internal,omitempty"`                                    // made by the server itself, shown with "all" only
+	LockedUntil   *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"`            // absent unless a lock holds
 	ChangedBytes  *int64                 `protobuf:"varint,240,opt,name=changed_bytes,json=changedBytes,proto3,oneof" json:"changed_bytes,omitempty"` // data written since the previous visible version; with "changed" only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8275,6 +8316,13 @@ func (x *Version) GetInternal() bool {
 		return x.Internal
 	}
 	return false
+}
+
+func (x *Version) GetLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockedUntil
+	}
+	return nil
 }
 
 func (x *Version) GetChangedBytes() int64 {
@@ -8559,6 +8607,7 @@ type ListVersionsRequest struct {
 	Exact         bool                   `protobuf:"varint,2,opt,name=exact,proto3" json:"exact,omitempty"`       // count unique bytes (walks the maps)
 	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`           // also those that are being deleted
 	Changed       bool                   `protobuf:"varint,240,opt,name=changed,proto3" json:"changed,omitempty"` // count changed bytes (walks the maps of new versions)
+	Compare       bool                   `protobuf:"varint,4,opt,name=compare,proto3" json:"compare,omitempty"`   // compare the working state with the version that it grew from
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8621,12 +8670,20 @@ func (x *ListVersionsRequest) GetChanged() bool {
 	return false
 }
 
+func (x *ListVersionsRequest) GetCompare() bool {
+	if x != nil {
+		return x.Compare
+	}
+	return false
+}
+
 type ListVersionsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Versions      []*Version             `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	CurParent     uint64                 `protobuf:"varint,2,opt,name=cur_parent,json=curParent,proto3" json:"cur_parent,omitempty"`
 	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	Release       uint64                 `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
+	Unchanged     bool                   `protobuf:"varint,5,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // with "compare": nothing was written since version cur_parent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8689,12 +8746,22 @@ func (x *ListVersionsResponse) GetRelease() uint64 {
 	return 0
 }
 
+func (x *ListVersionsResponse) GetUnchanged() bool {
+	if x != nil {
+		return x.Unchanged
+	}
+	return false
+}
+
 type UpdateVersionRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME@VERSION
-	NewName       *string                `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3,oneof" json:"new_name,omitempty"`
-	Memo          *string                `protobuf:"bytes,3,opt,name=memo,proto3,oneof" json:"memo,omitempty"`
-	Protected     *bool                  `protobuf:"varint,4,opt,name=protected,proto3,oneof" json:"protected,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME@VERSION
+	NewName   *string                `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3,oneof" json:"new_name,omitempty"`
+	Memo      *string                `protobuf:"bytes,3,opt,name=memo,proto3,oneof" json:"memo,omitempty"`
+	Protected *bool                  `protobuf:"varint,4,opt,name=protected,proto3,oneof" json:"protected,omitempty"`
+	// Locks the version, or extends its lock. Nobody can shorten or lift a lock. Servers up
+	// to 0.4.0 ignore the field, so check locked_until in the response.
+	LockUntil     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=lock_until,json=lockUntil,proto3" json:"lock_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8755,6 +8822,13 @@ func (x *UpdateVersionRequest) GetProtected() bool {
 		return *x.Protected
 	}
 	return false
+}
+
+func (x *UpdateVersionRequest) GetLockUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockUntil
+	}
+	return nil
 }
 
 type DeleteVersionRequest struct {
@@ -9606,9 +9680,12 @@ func (x *Extent) GetZero() bool {
 }
 
 type SetScheduleRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Schedule      string                 `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Schedule string                 `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"` // "hourly=24,daily=7", empty = none
+	// An absent field stays as it is, unless the schedule is removed.
+	Lock          *durationpb.Duration `protobuf:"bytes,3,opt,name=lock,proto3" json:"lock,omitempty"`                                               // lock each new version for so long; 0: lock none
+	SkipUnchanged *bool                `protobuf:"varint,4,opt,name=skip_unchanged,json=skipUnchanged,proto3,oneof" json:"skip_unchanged,omitempty"` // take no version while nothing was written since the last one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9657,9 +9734,25 @@ func (x *SetScheduleRequest) GetSchedule() string {
 	return ""
 }
 
+func (x *SetScheduleRequest) GetLock() *durationpb.Duration {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *SetScheduleRequest) GetSkipUnchanged() bool {
+	if x != nil && x.SkipUnchanged != nil {
+		return *x.SkipUnchanged
+	}
+	return false
+}
+
 type SetScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schedule      string                 `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	Lock          *durationpb.Duration   `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
+	SkipUnchanged bool                   `protobuf:"varint,3,opt,name=skip_unchanged,json=skipUnchanged,proto3" json:"skip_unchanged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9699,6 +9792,20 @@ func (x *SetScheduleResponse) GetSchedule() string {
 		return x.Schedule
 	}
 	return ""
+}
+
+func (x *SetScheduleResponse) GetLock() *durationpb.Duration {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *SetScheduleResponse) GetSkipUnchanged() bool {
+	if x != nil {
+		return x.SkipUnchanged
+	}
+	return false
 }
 
 type BeginImportRequest struct {
@@ -11298,9 +11405,10 @@ type TrashEntry struct {
 	Created       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	Number        uint64                 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
 	Kind          string                 `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
-	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`        // user, curve, schedule
-	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`         // in its segments, one replica; 0 = not known
-	Protected     bool                   `protobuf:"varint,12,opt,name=protected,proto3" json:"protected,omitempty"` // it has a protected version, so it does not expire and cannot be purged
+	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`                              // user, curve, schedule
+	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`                               // in its segments, one replica; 0 = not known
+	Protected     bool                   `protobuf:"varint,12,opt,name=protected,proto3" json:"protected,omitempty"`                       // it has a protected version, so it does not expire and cannot be purged
+	LockedUntil   *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"` // it cannot be purged before; absent if no lock holds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11417,6 +11525,13 @@ func (x *TrashEntry) GetProtected() bool {
 		return x.Protected
 	}
 	return false
+}
+
+func (x *TrashEntry) GetLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockedUntil
+	}
+	return nil
 }
 
 type MoveToTrashRequest struct {
@@ -11715,7 +11830,7 @@ type PurgeTrashResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Removed       int32                  `protobuf:"varint,1,opt,name=removed,proto3" json:"removed,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Protected     int32                  `protobuf:"varint,3,opt,name=protected,proto3" json:"protected,omitempty"` // media that stay because they have a protected version
+	Protected     int32                  `protobuf:"varint,3,opt,name=protected,proto3" json:"protected,omitempty"` // media that stay because they have a protected or locked version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -19418,7 +19533,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xf0\v\n" +
+	"\x10GetStatusRequest\"\xb6\f\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -19467,7 +19582,9 @@ const file_atoll_proto_rawDesc = "" +
 	"durability\x18# \x01(\tR\n" +
 	"durability\x12\"\n" +
 	"\favailability\x18$ \x01(\tR\favailability\x12.\n" +
-	"\aclasses\x18( \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\"1\n" +
+	"\aclasses\x18( \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\x12!\n" +
+	"\flocked_media\x18) \x01(\x05R\vlockedMedia\x12!\n" +
+	"\flocked_bytes\x18* \x01(\x03R\vlockedBytes\"1\n" +
 	"\x16FinalizeUpgradeRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"V\n" +
 	"\x17FinalizeUpgradeResponse\x12%\n" +
@@ -19813,7 +19930,7 @@ const file_atoll_proto_rawDesc = "" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\b \x01(\x03R\tfreeBytes\x12\x1c\n" +
-	"\tdirectory\x18\t \x01(\tR\tdirectory\"\xaa\x10\n" +
+	"\tdirectory\x18\t \x01(\tR\tdirectory\"\xe3\x11\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -19887,7 +20004,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\x16effective_min_replicas\x18. \x01(\x05R\x14effectiveMinReplicas\x12+\n" +
 	"\x11shared_redundancy\x18/ \x01(\tR\x10sharedRedundancy\x12\x1c\n" +
 	"\texclusive\x180 \x01(\bR\texclusive\x12\x18\n" +
-	"\agranted\x181 \x01(\tR\agranted\x1a=\n" +
+	"\agranted\x181 \x01(\tR\agranted\x12=\n" +
+	"\flocked_until\x185 \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12>\n" +
+	"\rschedule_lock\x186 \x01(\v2\x19.google.protobuf.DurationR\fscheduleLock\x128\n" +
+	"\x18schedule_skips_unchanged\x187 \x01(\bR\x16scheduleSkipsUnchanged\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -20047,7 +20167,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rdamaged_bytes\x18\x04 \x01(\x03R\fdamagedBytes\x12%\n" +
 	"\x0erepaired_bytes\x18\x05 \x01(\x03R\rrepairedBytes\x12\x1a\n" +
 	"\bproblems\x18\x06 \x03(\tR\bproblems\x12\x1c\n" +
-	"\tunchecked\x18\a \x03(\tR\tunchecked\"\x9c\x05\n" +
+	"\tunchecked\x18\a \x03(\tR\tunchecked\"\xdb\x05\n" +
 	"\aVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -20071,7 +20191,8 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x12\x16\n" +
 	"\x06medium\x18\x10 \x01(\tR\x06medium\x12\x1b\n" +
 	"\tmedium_id\x18\x11 \x01(\tR\bmediumId\x12\x1a\n" +
-	"\binternal\x18\x12 \x01(\bR\binternal\x12)\n" +
+	"\binternal\x18\x12 \x01(\bR\binternal\x12=\n" +
+	"\flocked_until\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12)\n" +
 	"\rchanged_bytes\x18\xf0\x01 \x01(\x03H\x00R\fchangedBytes\x88\x01\x01\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -20098,23 +20219,27 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11HoldGroupResponse\"8\n" +
 	"\x12SettleGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04make\x18\x02 \x01(\bR\x04make\"l\n" +
+	"\x04make\x18\x02 \x01(\bR\x04make\"\x86\x01\n" +
 	"\x13ListVersionsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05exact\x18\x02 \x01(\bR\x05exact\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
-	"\achanged\x18\xf0\x01 \x01(\bR\achanged\"\x92\x01\n" +
+	"\achanged\x18\xf0\x01 \x01(\bR\achanged\x12\x18\n" +
+	"\acompare\x18\x04 \x01(\bR\acompare\"\xb0\x01\n" +
 	"\x14ListVersionsResponse\x12-\n" +
 	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\x12\x1d\n" +
 	"\n" +
 	"cur_parent\x18\x02 \x01(\x04R\tcurParent\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\x04R\arelease\"\xaa\x01\n" +
+	"\arelease\x18\x04 \x01(\x04R\arelease\x12\x1c\n" +
+	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\xe5\x01\n" +
 	"\x14UpdateVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\bnew_name\x18\x02 \x01(\tH\x00R\anewName\x88\x01\x01\x12\x17\n" +
 	"\x04memo\x18\x03 \x01(\tH\x01R\x04memo\x88\x01\x01\x12!\n" +
-	"\tprotected\x18\x04 \x01(\bH\x02R\tprotected\x88\x01\x01B\v\n" +
+	"\tprotected\x18\x04 \x01(\bH\x02R\tprotected\x88\x01\x01\x129\n" +
+	"\n" +
+	"lock_until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tlockUntilB\v\n" +
 	"\t_new_nameB\a\n" +
 	"\x05_memoB\f\n" +
 	"\n" +
@@ -20182,12 +20307,17 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06Extent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x12\n" +
-	"\x04zero\x18\x03 \x01(\bR\x04zero\"D\n" +
+	"\x04zero\x18\x03 \x01(\bR\x04zero\"\xb2\x01\n" +
 	"\x12SetScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bschedule\x18\x02 \x01(\tR\bschedule\"1\n" +
+	"\bschedule\x18\x02 \x01(\tR\bschedule\x12-\n" +
+	"\x04lock\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04lock\x12*\n" +
+	"\x0eskip_unchanged\x18\x04 \x01(\bH\x00R\rskipUnchanged\x88\x01\x01B\x11\n" +
+	"\x0f_skip_unchanged\"\x87\x01\n" +
 	"\x13SetScheduleResponse\x12\x1a\n" +
-	"\bschedule\x18\x01 \x01(\tR\bschedule\"\x86\x01\n" +
+	"\bschedule\x18\x01 \x01(\tR\bschedule\x12-\n" +
+	"\x04lock\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04lock\x12%\n" +
+	"\x0eskip_unchanged\x18\x03 \x01(\bR\rskipUnchanged\"\x86\x01\n" +
 	"\x12BeginImportRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -20321,7 +20451,7 @@ const file_atoll_proto_rawDesc = "" +
 	"used_bytes\x18\x02 \x01(\x03R\tusedBytes\"P\n" +
 	"\x10SetLimitsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
-	"\x06limits\x18\x02 \x01(\v2\x10.atoll.v1.LimitsR\x06limits\"\xff\x02\n" +
+	"\x06limits\x18\x02 \x01(\v2\x10.atoll.v1.LimitsR\x06limits\"\xbe\x03\n" +
 	"\n" +
 	"TrashEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -20337,7 +20467,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06source\x18\n" +
 	" \x01(\tR\x06source\x12\x14\n" +
 	"\x05bytes\x18\v \x01(\x03R\x05bytes\x12\x1c\n" +
-	"\tprotected\x18\f \x01(\bR\tprotected\"v\n" +
+	"\tprotected\x18\f \x01(\bR\tprotected\x12=\n" +
+	"\flocked_until\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\"v\n" +
 	"\x12MoveToTrashRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x16\n" +
@@ -21531,427 +21662,434 @@ var file_atoll_proto_depIdxs = []int32{
 	95,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	196, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
 	301, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	302, // 58: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	95,  // 59: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	95,  // 60: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	293, // 61: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	168, // 62: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	301, // 63: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	301, // 64: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
-	94,  // 65: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	94,  // 66: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	302, // 67: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 68: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	294, // 69: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	295, // 70: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	122, // 71: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	123, // 72: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	122, // 73: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	122, // 74: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	122, // 75: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	122, // 76: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	296, // 77: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	140, // 78: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	144, // 79: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	143, // 80: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	297, // 81: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	302, // 82: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	298, // 83: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	154, // 84: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	162, // 85: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	299, // 86: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	169, // 87: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	169, // 88: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	169, // 89: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	169, // 90: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	169, // 91: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	169, // 92: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	168, // 93: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	302, // 94: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	302, // 95: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	302, // 96: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	302, // 97: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	173, // 98: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	302, // 99: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	302, // 100: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	180, // 101: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	301, // 102: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	302, // 103: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 104: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	302, // 105: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	199, // 106: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	190, // 107: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	224, // 108: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	302, // 109: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	302, // 110: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	302, // 111: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	301, // 112: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	196, // 113: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	302, // 114: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	302, // 115: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	226, // 116: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 117: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	190, // 118: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	201, // 119: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	302, // 120: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	195, // 121: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 122: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 123: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	197, // 124: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	196, // 125: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	301, // 126: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	302, // 127: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	301, // 128: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 129: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	214, // 130: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	211, // 131: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	212, // 132: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	212, // 133: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	213, // 134: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	198, // 135: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	198, // 136: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	301, // 137: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	302, // 138: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	301, // 139: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	227, // 140: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	302, // 141: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	301, // 142: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	232, // 143: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	301, // 144: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	302, // 145: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	302, // 146: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	301, // 147: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	239, // 148: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	302, // 149: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	240, // 150: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	240, // 151: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	240, // 152: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	240, // 153: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	240, // 154: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	302, // 155: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 156: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	27,  // 157: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	247, // 158: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	250, // 159: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	302, // 160: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	301, // 161: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	302, // 162: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 163: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	301, // 164: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 165: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	301, // 166: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 167: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	301, // 168: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 169: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	266, // 170: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	300, // 171: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	301, // 172: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	302, // 173: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	266, // 174: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	144, // 175: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	275, // 176: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	302, // 177: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	278, // 178: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	302, // 179: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	278, // 180: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	281, // 181: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	302, // 182: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	281, // 183: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	301, // 184: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	302, // 185: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	302, // 186: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	301, // 187: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	286, // 188: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	286, // 189: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 190: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 191: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 192: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 193: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 194: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 195: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 196: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 197: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 198: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 199: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 200: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 201: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 202: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 203: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 204: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 205: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 206: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 207: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 208: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 209: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 210: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 211: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 212: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 213: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 214: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 215: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 216: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 217: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 218: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 219: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 220: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 221: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 222: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 223: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 224: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	106, // 225: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	112, // 226: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	116, // 227: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	113, // 228: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	117, // 229: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	118, // 230: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	120, // 231: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	107, // 232: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	108, // 233: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	109, // 234: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	111, // 235: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	96,  // 236: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	98,  // 237: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	100, // 238: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	102, // 239: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	104, // 240: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 241: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	123, // 242: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	125, // 243: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	127, // 244: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	128, // 245: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	130, // 246: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	131, // 247: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	133, // 248: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	134, // 249: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	136, // 250: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	137, // 251: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	138, // 252: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	141, // 253: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	145, // 254: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	147, // 255: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	149, // 256: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	150, // 257: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	152, // 258: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	155, // 259: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	156, // 260: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	158, // 261: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	160, // 262: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	161, // 263: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	166, // 264: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	163, // 265: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	164, // 266: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	167, // 267: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	172, // 268: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	170, // 269: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	174, // 270: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	175, // 271: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	177, // 272: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	178, // 273: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	181, // 274: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	182, // 275: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	184, // 276: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	188, // 277: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	185, // 278: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	186, // 279: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	191, // 280: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	193, // 281: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	194, // 282: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	202, // 283: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	203, // 284: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	205, // 285: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	207, // 286: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	208, // 287: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	210, // 288: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	211, // 289: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	215, // 290: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	214, // 291: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	217, // 292: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	218, // 293: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	220, // 294: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	222, // 295: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	228, // 296: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	225, // 297: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	229, // 298: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	230, // 299: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	231, // 300: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	233, // 301: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	235, // 302: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	252, // 303: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	253, // 304: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	255, // 305: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	256, // 306: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	257, // 307: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	258, // 308: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	259, // 309: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	261, // 310: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	263, // 311: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	267, // 312: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	269, // 313: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	271, // 314: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	273, // 315: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	237, // 316: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	241, // 317: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	243, // 318: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	245, // 319: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	248, // 320: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	276, // 321: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	279, // 322: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 323: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 324: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 325: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 326: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	282, // 327: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	284, // 328: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	287, // 329: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	289, // 330: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	291, // 331: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 332: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 333: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 334: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 335: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 336: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 337: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 338: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 339: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 340: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 341: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 342: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 343: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 344: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 345: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 346: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 347: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 348: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 349: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 350: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 351: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 352: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 353: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 354: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 355: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 356: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 357: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 358: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 359: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 360: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 361: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 362: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 363: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 364: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 365: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 366: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 367: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	115, // 368: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 369: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	114, // 370: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 371: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	119, // 372: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	121, // 373: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 374: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	94,  // 375: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	110, // 376: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 377: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	97,  // 378: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	99,  // 379: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	101, // 380: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	103, // 381: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	105, // 382: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 383: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	124, // 384: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	126, // 385: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	124, // 386: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	129, // 387: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	122, // 388: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	132, // 389: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	122, // 390: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	135, // 391: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 392: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	190, // 393: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	139, // 394: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	142, // 395: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	146, // 396: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	148, // 397: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	122, // 398: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	151, // 399: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	153, // 400: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	154, // 401: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	157, // 402: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	159, // 403: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	154, // 404: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	154, // 405: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	154, // 406: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	162, // 407: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	165, // 408: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	154, // 409: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	168, // 410: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	171, // 411: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	173, // 412: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	176, // 413: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	154, // 414: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	179, // 415: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	180, // 416: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	183, // 417: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	180, // 418: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	189, // 419: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	180, // 420: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	187, // 421: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	192, // 422: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	190, // 423: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	190, // 424: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	195, // 425: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	204, // 426: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	206, // 427: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	195, // 428: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	209, // 429: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	200, // 430: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	196, // 431: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	223, // 432: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	216, // 433: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	212, // 434: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	219, // 435: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	221, // 436: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	223, // 437: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	200, // 438: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	224, // 439: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	200, // 440: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	200, // 441: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	232, // 442: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	234, // 443: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	236, // 444: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	251, // 445: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	254, // 446: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	251, // 447: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	251, // 448: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	251, // 449: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	251, // 450: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	260, // 451: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	262, // 452: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	264, // 453: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	268, // 454: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	270, // 455: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	272, // 456: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	274, // 457: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	238, // 458: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	242, // 459: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	244, // 460: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	246, // 461: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	249, // 462: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	277, // 463: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	280, // 464: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 465: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 466: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 467: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	190, // 468: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	283, // 469: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	285, // 470: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // 471: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	290, // 472: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	286, // 473: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	332, // [332:474] is the sub-list for method output_type
-	190, // [190:332] is the sub-list for method input_type
-	190, // [190:190] is the sub-list for extension type_name
-	190, // [190:190] is the sub-list for extension extendee
-	0,   // [0:190] is the sub-list for field type_name
+	302, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	301, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	302, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	95,  // 61: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	95,  // 62: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	293, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	168, // 64: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	301, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	301, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	94,  // 67: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	94,  // 68: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	302, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	302, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	294, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	302, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	295, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	122, // 74: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	123, // 75: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	122, // 76: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	302, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	122, // 78: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	122, // 79: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	122, // 80: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	296, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	140, // 82: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	144, // 83: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	143, // 84: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	301, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	301, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	297, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	302, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	298, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	154, // 90: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	162, // 91: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
+	299, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	169, // 93: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	169, // 94: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	169, // 95: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	169, // 96: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	169, // 97: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	169, // 98: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	168, // 99: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	302, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	302, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	302, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	302, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	302, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	173, // 105: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	302, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	302, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	180, // 108: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	301, // 109: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	302, // 110: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	302, // 111: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	302, // 112: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	199, // 113: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	190, // 114: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	224, // 115: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	302, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	302, // 117: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	302, // 118: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	301, // 119: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	196, // 120: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	302, // 121: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	302, // 122: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	226, // 123: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 124: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	190, // 125: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	201, // 126: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	302, // 127: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	195, // 128: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	195, // 129: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	195, // 130: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	197, // 131: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	196, // 132: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	301, // 133: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	302, // 134: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	301, // 135: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	301, // 136: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	214, // 137: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	211, // 138: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	212, // 139: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	212, // 140: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	213, // 141: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	198, // 142: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	198, // 143: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	301, // 144: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	302, // 145: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	301, // 146: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	227, // 147: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	302, // 148: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	301, // 149: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	232, // 150: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	301, // 151: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	302, // 152: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	302, // 153: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	301, // 154: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	239, // 155: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	302, // 156: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	240, // 157: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	240, // 158: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	240, // 159: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	240, // 160: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	240, // 161: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	302, // 162: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 163: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	27,  // 164: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	247, // 165: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	250, // 166: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	302, // 167: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	301, // 168: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	302, // 169: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 170: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	301, // 171: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	251, // 172: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	301, // 173: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	251, // 174: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	301, // 175: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	265, // 176: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	266, // 177: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	300, // 178: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	301, // 179: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	302, // 180: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	266, // 181: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	144, // 182: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	275, // 183: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	302, // 184: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	278, // 185: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	302, // 186: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	278, // 187: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	281, // 188: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	302, // 189: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	281, // 190: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	301, // 191: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	302, // 192: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	302, // 193: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	301, // 194: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	286, // 195: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	286, // 196: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	18,  // 197: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 198: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 199: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 200: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 201: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 202: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 203: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 204: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 205: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 206: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 207: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 208: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 209: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 210: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 211: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 212: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 213: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 214: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 215: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 216: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 217: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 218: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 219: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 220: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 221: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 222: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 223: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 224: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 225: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 226: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 227: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 228: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 229: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 230: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 231: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	106, // 232: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	112, // 233: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	116, // 234: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	113, // 235: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	117, // 236: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	118, // 237: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	120, // 238: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	107, // 239: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	108, // 240: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	109, // 241: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	111, // 242: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	96,  // 243: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	98,  // 244: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	100, // 245: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	102, // 246: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	104, // 247: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 248: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	123, // 249: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	125, // 250: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	127, // 251: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	128, // 252: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	130, // 253: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	131, // 254: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	133, // 255: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	134, // 256: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	136, // 257: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	137, // 258: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	138, // 259: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	141, // 260: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	145, // 261: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	147, // 262: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	149, // 263: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	150, // 264: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	152, // 265: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	155, // 266: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	156, // 267: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	158, // 268: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	160, // 269: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	161, // 270: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	166, // 271: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	163, // 272: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	164, // 273: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	167, // 274: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	172, // 275: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	170, // 276: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	174, // 277: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	175, // 278: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	177, // 279: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	178, // 280: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	181, // 281: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	182, // 282: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	184, // 283: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	188, // 284: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	185, // 285: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	186, // 286: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	191, // 287: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	193, // 288: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	194, // 289: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	202, // 290: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	203, // 291: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	205, // 292: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	207, // 293: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	208, // 294: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	210, // 295: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	211, // 296: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	215, // 297: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	214, // 298: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	217, // 299: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	218, // 300: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	220, // 301: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	222, // 302: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	228, // 303: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	225, // 304: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	229, // 305: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	230, // 306: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	231, // 307: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	233, // 308: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	235, // 309: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	252, // 310: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	253, // 311: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	255, // 312: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	256, // 313: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	257, // 314: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	258, // 315: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	259, // 316: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	261, // 317: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	263, // 318: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	267, // 319: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	269, // 320: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	271, // 321: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	273, // 322: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	237, // 323: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	241, // 324: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	243, // 325: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	245, // 326: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	248, // 327: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	276, // 328: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	279, // 329: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 330: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 331: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 332: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 333: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	282, // 334: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	284, // 335: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	287, // 336: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	289, // 337: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	291, // 338: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 339: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 340: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 341: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 342: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 343: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 344: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 345: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 346: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 347: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 348: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 349: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 350: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 351: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 352: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 353: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 354: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 355: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 356: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 357: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 358: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 359: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 360: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 361: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 362: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 363: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 364: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 365: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 366: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 367: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 368: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 369: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 370: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 371: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 372: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 373: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 374: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	115, // 375: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 376: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	114, // 377: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 378: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	119, // 379: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	121, // 380: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 381: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	94,  // 382: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	110, // 383: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 384: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	97,  // 385: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	99,  // 386: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	101, // 387: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	103, // 388: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	105, // 389: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 390: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	124, // 391: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	126, // 392: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	124, // 393: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	129, // 394: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	122, // 395: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	132, // 396: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	122, // 397: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	135, // 398: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 399: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	190, // 400: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	139, // 401: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	142, // 402: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	146, // 403: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	148, // 404: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	122, // 405: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	151, // 406: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	153, // 407: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	154, // 408: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	157, // 409: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	159, // 410: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	154, // 411: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	154, // 412: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	154, // 413: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	162, // 414: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	165, // 415: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	154, // 416: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	168, // 417: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	171, // 418: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	173, // 419: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	176, // 420: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	154, // 421: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	179, // 422: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	180, // 423: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	183, // 424: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	180, // 425: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	189, // 426: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	180, // 427: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	187, // 428: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	192, // 429: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	190, // 430: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	190, // 431: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	195, // 432: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	204, // 433: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	206, // 434: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	195, // 435: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	209, // 436: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	200, // 437: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	196, // 438: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	223, // 439: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	216, // 440: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	212, // 441: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	219, // 442: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	221, // 443: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	223, // 444: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	200, // 445: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	224, // 446: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	200, // 447: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	200, // 448: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	232, // 449: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	234, // 450: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	236, // 451: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	251, // 452: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	254, // 453: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	251, // 454: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	251, // 455: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	251, // 456: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	251, // 457: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	260, // 458: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	262, // 459: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	264, // 460: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	268, // 461: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	270, // 462: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	272, // 463: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	274, // 464: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	238, // 465: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	242, // 466: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	244, // 467: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	246, // 468: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	249, // 469: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	277, // 470: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	280, // 471: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 472: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 473: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 474: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	190, // 475: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	283, // 476: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	285, // 477: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	288, // 478: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	290, // 479: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	286, // 480: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	339, // [339:481] is the sub-list for method output_type
+	197, // [197:339] is the sub-list for method input_type
+	197, // [197:197] is the sub-list for extension type_name
+	197, // [197:197] is the sub-list for extension extendee
+	0,   // [0:197] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -21966,6 +22104,7 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[107].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[122].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[130].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[145].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[154].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[217].OneofWrappers = []any{}

@@ -33,6 +33,20 @@ func (r Reading) Deadline(dated, until time.Time) time.Time {
 // Passed reports whether Deadline has come.
 func (r Reading) Passed(dated, until time.Time) bool { return !r.Now.Before(r.Deadline(dated, until)) }
 
+// Postponed is Deadline for a lock, which must not end early on any evidence. It leaves out the lag, which passes: use
+// Reached for that. It also counts the rest of a jump that the date lies in, as after a restore of an older record.
+func (r Reading) Postponed(dated, until time.Time) time.Time {
+	for _, j := range r.jumps {
+		if unseen := min(j.To.Sub(dated), j.Length()); unseen > 0 {
+			dated, until = dated.Add(unseen), until.Add(unseen)
+		}
+	}
+	return until
+}
+
+// Reached reports whether the slowest clock has reached a time.
+func (r Reading) Reached(t time.Time) bool { return !r.slowest().Before(t) }
+
 // Unconfirmed returns the times that may not have come yet, although Now is later: those that a jump has skipped
 // in the last ConfirmAfter, and those beyond the slowest clock if no majority agrees. It is for what has an
 // expiry but no date. Such a thing is hidden when it expires, and deleted once its time is confirmed.

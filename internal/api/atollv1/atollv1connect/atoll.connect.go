@@ -499,7 +499,7 @@ type ClusterServiceClient interface {
 	ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
-	// SetConfig overrides webhook, min-replicas, replica-timeout, repair-after, repair-rate or log-level
+	// SetConfig overrides webhook, min-replicas, replica-timeout, repair-after, repair-rate, log-level or max-lock
 	// at all servers, until it is unset.
 	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
@@ -816,7 +816,7 @@ type ClusterServiceHandler interface {
 	ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
-	// SetConfig overrides webhook, min-replicas, replica-timeout, repair-after, repair-rate or log-level
+	// SetConfig overrides webhook, min-replicas, replica-timeout, repair-after, repair-rate, log-level or max-lock
 	// at all servers, until it is unset.
 	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
@@ -2365,7 +2365,7 @@ type VersionServiceClient interface {
 	SettleGroup(context.Context, *atollv1.SettleGroupRequest) (*atollv1.CreateVersionResponse, error)
 	// ListVersions lists a medium's versions.
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
-	// UpdateVersion changes name, memo or protection of a version.
+	// UpdateVersion changes name, memo or protection of a version, or locks it.
 	UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error)
 	// DeleteVersion removes versions; their space is freed in the background.
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
@@ -2693,7 +2693,7 @@ type VersionServiceHandler interface {
 	SettleGroup(context.Context, *atollv1.SettleGroupRequest) (*atollv1.CreateVersionResponse, error)
 	// ListVersions lists a medium's versions.
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
-	// UpdateVersion changes name, memo or protection of a version.
+	// UpdateVersion changes name, memo or protection of a version, or locks it.
 	UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error)
 	// DeleteVersion removes versions; their space is freed in the background.
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
