@@ -17,7 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
-// A bucket is a file system of format 3. It has every entry a second time, in byte order (F14), and
+// A bucket is a file system of format 3 or 4. It has every entry a second time, in byte order (F14), and
 // gives a file a new stamp whenever its data change (F13). Other file systems pay for neither.
 
 // sortBatch is how many existing entries get their second key at once.
@@ -35,8 +35,13 @@ func (f *FS) isBucket() bool { return f.index.bucket.on.Load() }
 
 // loadBucket reads whether the file system is a bucket, and how far that has come.
 func (f *FS) loadBucket(format byte) error {
-	if format != format3 {
+	if format < format3 {
 		return nil
+	}
+	if format >= format4 {
+		if err := f.loadVersioning(); err != nil {
+			return err
+		}
 	}
 	if err := f.loadArrival(); err != nil {
 		return err

@@ -40,7 +40,7 @@ func (f *FS) Check(ctx context.Context) error {
 		orphans: map[uint64]bool{}, large: map[uint64]*paged{}, places: map[place]int64{}, sums: map[uint64]Usage{},
 	}
 	meter.Step("checking files", progress.Records, 0)
-	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readSorted, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
+	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readVersions, c.readSorted, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
 		if err := step(); err != nil {
 			return fmt.Errorf("check file system: %w", err)
 		}
@@ -100,6 +100,7 @@ type checker struct {
 	snap         *pebble.Snapshot
 	memory       *budget.Claim
 	next         uint64
+	versions     uint64    // inodes that are versions of objects
 	inodes       []checked // by number
 	dirs         []checkedDir
 	orphans      map[uint64]bool
@@ -217,6 +218,9 @@ func (c *checker) readInode(ino uint64, r record) {
 	}
 	if ino == Root || c.orphans[ino] {
 		in.names = 0
+	}
+	if r.Sequence != 0 && !c.orphans[ino] {
+		c.versions++
 	}
 	c.inodes = append(c.inodes, in)
 	one := inode{ino: ino, rec: r}

@@ -68,11 +68,13 @@
 //	    inode's token is held, and they are not discarded.
 //	F19 A change that a mount has reported as done under a write lease is made before another client
 //	    reads or changes that file, and before a version is taken, or else the mount cannot recover.
+//	F20 A version of an object keeps its key and its data until a call for that key deletes it, and none does
+//	    while the version is locked.
 //
 // # Locks
 //
-// recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves, inodes' tokens and then inodes, both by ascending
-// number, the counts of pages' users (until the batch is committed), then for memory
+// recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves or history.mu, inodes' tokens and then inodes, both by
+// ascending number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
 // the read leases, recoveries.conflicts, a client's holds, a shard of the inode cache, the name cache, the removed names.
 //

@@ -47,6 +47,7 @@ var (
 	ErrLocked      error = &Error{syscall.EAGAIN, atoll.ErrBusy}
 	ErrDeadlock    error = &Error{syscall.EDEADLK, atoll.ErrBusy}
 	ErrNoLocks     error = &Error{syscall.ENOLCK, atoll.ErrBusy}
+	ErrCrossDevice error = &Error{syscall.EXDEV, atoll.ErrDenied}
 	ErrInterrupted error = &Error{syscall.EINTR, atoll.ErrTimeout}
 )
 

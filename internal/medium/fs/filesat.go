@@ -17,7 +17,9 @@ func (f *FS) FilesAt(ctx context.Context, overlaps func(off, n int64) bool, limi
 	snap := f.index.NewSnapshot()
 	defer snap.Close()
 	s := &fileSearch{scan: &checker{f: f, ctx: ctx, snap: snap}, overlaps: overlaps, limit: limit, pending: map[uint64][]string{}}
-	err = s.findInodes()
+	if err = s.findInodes(); err == nil {
+		err = s.findVersions()
+	}
 	for depth := 0; err == nil && len(s.pending) > 0 && depth < maxSearchDepth; depth++ {
 		err = s.ascend()
 	}
@@ -66,6 +68,18 @@ func (s *fileSearch) match(ino uint64, encoded []byte, base int64) error {
 		}
 	}
 	return err
+}
+
+// findVersions names the pending files that are noncurrent versions of objects, as S3 addresses them.
+func (s *fileSearch) findVersions() error {
+	return s.scan.each(keyHistory, func(k, v []byte) error {
+		key, sequence, ino, err := decodeHistory(k, v)
+		if s.pending[ino] != nil {
+			delete(s.pending, ino)
+			s.paths = append(s.paths, fmt.Sprintf("/%s?versionId=%016x", key, sequence))
+		}
+		return err
+	})
 }
 
 // ascend prepends one name to each pending path. Files without a name drop out.

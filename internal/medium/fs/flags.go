@@ -25,8 +25,16 @@ const (
 // do not see it, so copying a file's attributes does not freeze the copy.
 const flagsAttr = "trusted.atoll.flags"
 
-// flagsOf returns the flags of a locked inode. It reads the index at most once for it.
+// flagsOf returns the flags of a locked inode. A file that is an object's version is immutable (F20).
 func (f *FS) flagsOf(in *inode) (Flags, error) {
+	if in.rec.Sequence != 0 && !in.isDir() {
+		return Immutable, nil
+	}
+	return f.storedFlags(in)
+}
+
+// storedFlags returns what SetFlags has given a locked inode. It reads the index at most once for it.
+func (f *FS) storedFlags(in *inode) (Flags, error) {
 	if in.hasFlags || in.rec.flags&flagXattrs == 0 {
 		return in.flags, nil
 	}
@@ -48,6 +56,15 @@ func (f *FS) flagsOf(in *inode) (Flags, error) {
 func (f *FS) forbid(in *inode, which Flags) error {
 	flags, err := f.flagsOf(in)
 	if err == nil && flags&which != 0 {
+		err = ErrPerm
+	}
+	return err
+}
+
+// forbidStored is forbid for the calls that may change a version.
+func (f *FS) forbidStored(in *inode) error {
+	flags, err := f.storedFlags(in)
+	if err == nil && flags != 0 {
 		err = ErrPerm
 	}
 	return err
@@ -84,7 +101,7 @@ func (m *move) permitted() error {
 			return err
 		}
 	}
-	return nil
+	return m.protectVersions()
 }
 
 // Flags returns an inode's flags.
@@ -109,6 +126,9 @@ func (c *Client) SetFlags(ino uint64, flags Flags) error {
 		}
 	}
 	return c.editXattr(ino, flagsAttr, func(in *inode, _ []byte, _ bool, b *batch) error {
+		if in.rec.Sequence != 0 && !in.isDir() {
+			return ErrPerm
+		}
 		if flags == 0 {
 			b.delete(attrKey(ino, flagsAttr))
 		} else {

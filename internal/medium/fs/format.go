@@ -15,7 +15,7 @@ import (
 // 4 KiB of a file or of the volume.
 //
 //	s                what this is: "atollfs", 0, version (2; 1 knows no eras, and may have no totals;
-//	                 3 is a bucket)
+//	                 3 is a bucket; 4 is a bucket with versioning)
 //	n                inode numbers below this one may be in use
 //	i inode          an inode
 //	d inode cookie   an entry of a directory: inode (8), type (1), name
@@ -23,6 +23,12 @@ import (
 //	c                every entry has such a key
 //	z                in a bucket: version (1 byte: 1), when the whole arrived in nanoseconds, medium, and the
 //	                 highest version number up to which that holds; earlier releases ignore and keep it
+//	h                in format 4: versioning (1: 1 enabled, 2 suspended), Object Lock (1), the default retention's
+//	                 mode (1), days (2) and years (2), and the medium for which Object Lock was configured (8)
+//	y key            an object's key that has versions: highest sequence number, that of the null version
+//	                 or 0, and how many versions there are (8 each)
+//	w key 0 number   a version that is not at its key's path, by its inverted sequence number: inode (8),
+//	                 whose directory is the root
 //	x inode region   where 16 MiB of a file are
 //	a inode name     an extended attribute; trusted.atoll.flags (4): 16 immutable, 32 append-only
 //	o inode          it has no name and was in use when this was written
@@ -72,6 +78,10 @@ const (
 	keyAllSorted = 'c'
 	keyArrival   = 'z'
 
+	keyVersioning = 'h'
+	keyObject     = 'y'
+	keyHistory    = 'w'
+
 	keySessions = 'm'
 	keyRecovery = 'j'
 )
@@ -82,8 +92,10 @@ const (
 	format1 = 1 // of the whole
 	format2 = 2
 	format3 = 3
+	format4 = 4
 
-	objectVersion = 2 // Inodes have this version if they have any of a bucket's fields.
+	objectVersion    = 2 // Inodes have this version if they have any of a bucket's fields.
+	versionedVersion = 3 // They have this one if they have any of versioning's.
 )
 
 // slotBits is how much of a cookie tells names of equal hash apart.
@@ -179,6 +191,13 @@ const recordSize = 2 + 2 + 5*4 + 4*8 + 4*8
 //	96  1  1: a directory that exists only for the objects below it; else 0
 //	97  2  length of the label
 //	99     label
+//
+// In format 4, an inode may have version 3. That has the fields of version 2, and these after the label:
+//
+//	 0  8  sequence number among the versions of its key; 0: it is no version
+//	 8  1  flags: 1 delete marker, 2 legal hold, 4 a directory that may have versions below it
+//	 9  1  retention: 0 none, 1 governance, 2 compliance
+//	10  8  when that ends   18  8  when it was set
 type record struct {
 	flags                       uint8
 	mode, nlink, uid, gid, rdev uint32
@@ -188,6 +207,7 @@ type record struct {
 	atime, mtime, ctime, btime  int64
 	tail                        []byte
 	objectFields
+	versionFields
 }
 
 // objectFields are what version 2 adds to an inode.
@@ -208,13 +228,13 @@ func (o objectFields) append(b []byte) []byte {
 	return append(binary.LittleEndian.AppendUint16(b, uint16(len(o.label))), o.label...)
 }
 
-func decodeObjectFields(b []byte) (o objectFields, rest []byte, err error) {
+func decodeObjectFields(b []byte, mayBeZero bool) (o objectFields, rest []byte, err error) {
 	if len(b) >= objectFieldsSize && b[8] <= 1 {
 		if end := objectFieldsSize + int(binary.LittleEndian.Uint16(b[9:])); end <= len(b) {
 			o, rest = objectFields{binary.LittleEndian.Uint64(b), b[8] == 1, string(b[objectFieldsSize:end])}, b[end:]
 		}
 	}
-	if o == (objectFields{}) {
+	if rest == nil || o == (objectFields{}) && !mayBeZero {
 		return o, nil, fmt.Errorf("an object's fields in an inode: %w", atoll.ErrCorrupt)
 	}
 	return o, rest, nil
@@ -233,7 +253,10 @@ func (r *record) append(b []byte) []byte {
 	} {
 		b = le.AppendUint64(b, v)
 	}
-	if r.objectFields != (objectFields{}) {
+	if r.versionFields != (versionFields{}) {
+		b[start] = versionedVersion
+		b = r.versionFields.append(r.objectFields.append(b))
+	} else if r.objectFields != (objectFields{}) {
 		b[start] = objectVersion
 		b = r.objectFields.append(b)
 	}
@@ -245,7 +268,7 @@ func decodeRecord(b []byte) (r record, err error) {
 	if len(b) < recordSize {
 		return r, fmt.Errorf("inode of %d bytes: %w", len(b), atoll.ErrCorrupt)
 	}
-	if b[0] != version && b[0] != objectVersion {
+	if b[0] < version || b[0] > versionedVersion {
 		return r, fmt.Errorf("inode of format %d: %w", b[0], atoll.ErrVersion)
 	}
 	le := binary.LittleEndian
@@ -260,8 +283,11 @@ func decodeRecord(b []byte) (r record, err error) {
 	if r.size < 0 || r.pages < 0 || r.entries < 0 {
 		return r, fmt.Errorf("inode of size %d: %w", r.size, atoll.ErrCorrupt)
 	}
-	if b[0] == objectVersion {
-		r.objectFields, r.tail, err = decodeObjectFields(r.tail)
+	if b[0] >= objectVersion {
+		r.objectFields, r.tail, err = decodeObjectFields(r.tail, b[0] == versionedVersion)
+	}
+	if b[0] == versionedVersion && err == nil {
+		r.versionFields, r.tail, err = decodeVersionFields(r.tail)
 	}
 	return r, err
 }

@@ -110,6 +110,7 @@ type FS struct {
 	grants     cacheGrants
 	leases     leaseTable
 	arrivals   arrivals
+	history    history
 
 	ctx    context.Context // ends with Close or Abort; for the goroutines only
 	cancel context.CancelFunc
@@ -198,8 +199,8 @@ func (f *FS) load(ctx context.Context) error {
 		return fmt.Errorf("not a file system: %w", atoll.ErrCorrupt)
 	}
 	format := v[len(magic)]
-	if format < format1 || format > format3 {
-		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format3, atoll.ErrVersion)
+	if format < format1 || format > format4 {
+		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format4, atoll.ErrVersion)
 	}
 	if err := f.loadBucket(format); err != nil {
 		return err

@@ -22,6 +22,17 @@ type Object struct {
 	// Implicit says that a directory exists only for the objects below it. Entries counts a directory's names.
 	Implicit bool
 	Entries  int64
+
+	Version
+	// Only the calls that take a key set these fields. Sole says that the key has no other version.
+	Null, Latest, Sole bool
+}
+
+// IsKey reports whether an inode is an object. A directory is one if it was put as a key, or if
+// someone made it on purpose and it would otherwise not show.
+func (o *Object) IsKey() bool {
+	dirShows := o.Label != "" || o.Sequence != 0 || !o.Implicit && o.Entries == 0
+	return o.IsRegular() || o.IsDir() && dirShows
 }
 
 // IsRegular reports whether the inode is a regular file.
@@ -29,7 +40,7 @@ func (a *Attr) IsRegular() bool { return a.Mode&typeMask == modeReg }
 
 // object describes a locked inode.
 func (in *inode) object() Object {
-	return Object{Attr: in.attr(), Stamp: in.rec.stamp, Label: in.rec.label, Implicit: in.rec.implicit, Entries: in.rec.entries}
+	return Object{Attr: in.attr(), Stamp: in.rec.stamp, Label: in.rec.label, Implicit: in.rec.implicit, Entries: in.rec.entries, Version: in.rec.Version}
 }
 
 // Object returns the present state of an inode.
@@ -162,6 +173,8 @@ type Target struct {
 	SkipTrash bool
 	// Parts, unless 0, is a directory whose files the caller deletes next. Quotas count them as gone.
 	Parts uint64
+
+	keepsOld bool // The old file becomes a noncurrent version.
 }
 
 // allow asks about a locked inode, which may be nil.
@@ -283,12 +296,12 @@ func (c *Client) affordObject(ino uint64, label string, t Target) error {
 	if err != nil {
 		return err
 	}
-	trashed := !t.SkipTrash && c.Trash() > 0 // The trash counts for the root and for the file's owner.
+	kept := t.keepsOld || !t.SkipTrash && c.Trash() > 0 // Versions and the trash count for the root and for the file's owner.
 	for _, l := range list {
 		freed := old.Nlink == 1 && !old.IsDir()
 		if l.id == Root || l.id&userBit != 0 {
 			countsOld := l.id == Root || old.UID == a.UID
-			freed = freed && !trashed && countsOld
+			freed = freed && !kept && countsOld
 		}
 		blocks, files := a.Blocks, int64(1)
 		if freed {
@@ -443,12 +456,15 @@ func (c *Client) Relabel(ino uint64, grows bool, edit func(Object) (string, erro
 	if in.gone() {
 		return ErrStale
 	}
-	if err := f.forbid(in, anyFlag); err != nil {
+	if err := f.forbidStored(in); err != nil {
 		return err
 	}
 	label, err := edit(in.object())
 	if err != nil {
 		return err
+	}
+	if label == "" && in.rec.Sequence != 0 {
+		return ErrPerm
 	}
 	if len(label) > MaxLabel {
 		return ErrAttrTooBig

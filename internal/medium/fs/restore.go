@@ -55,6 +55,12 @@ func (c *Client) RestoreObject(ino uint64, o Object) error {
 	if in.dead {
 		return ErrStale
 	}
+	if in.rec.Sequence != 0 {
+		if in.isDir() && cmp.Or(o.Label, in.rec.label) == in.rec.label {
+			return nil
+		}
+		return ErrPerm
+	}
 	if !in.isDir() {
 		in.rec.stamp = o.Stamp
 	} else if o.Label != "" && o.Label != in.rec.label { // The directory's key arrives now.

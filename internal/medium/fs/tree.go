@@ -597,6 +597,8 @@ func (c *Client) remove(parent uint64, name string, wantDir bool, allow func(*in
 	}
 	switch {
 	case err != nil:
+	case in.rec.Sequence != 0 && in.rec.entries == 0:
+		err = ErrPerm
 	case wantDir && !in.isDir():
 		err = ErrNotDir
 	case !wantDir && in.isDir():
@@ -1034,6 +1036,6 @@ func (m *move) shift(b *batch, in, from, to *inode) {
 		in.names(b, from.ino, -1)
 		in.names(b, to.ino, 1)
 	}
-	in.rec.parent = to.ino
+	in.rec.parent, in.rec.fixed = to.ino, false
 	m.f.noteRename(in)
 }

@@ -30,6 +30,9 @@ func (c *Client) Unlabel(t Target) error {
 	if !dir.isDir() {
 		return ErrNotDir
 	}
+	if dir.rec.Sequence != 0 {
+		return ErrPerm
+	}
 	plain, err := f.hasDefaults(parent, dir)
 	if err := cmp.Or(err, f.forbid(dir, anyFlag), t.allow(dir)); err != nil || dir.rec.label == "" {
 		return err
