@@ -15,12 +15,6 @@ from s3tests import functional as suite
 
 Fields = dict[str, Any]
 
-# These cases turn on versioning, but write each key once and list no versions.
-SIZE_FILTERS = (
-    "test_lifecycle_expiration_size_gt",
-    "test_lifecycle_expiration_size_lt",
-)
-
 call_server = BaseClient._make_api_call
 
 
@@ -52,15 +46,12 @@ def delete_buckets() -> None:
 def adapt(request: pytest.FixtureRequest) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         if request.config.getoption("--adapt"):
-            case = request.node.name
-            patch.setattr(BaseClient, "_make_api_call", lambda *a: call(case, *a))
+            patch.setattr(BaseClient, "_make_api_call", call)
         yield
 
 
-def call(case: str, client: BaseClient, operation: str, params: Fields) -> Fields:
+def call(client: BaseClient, operation: str, params: Fields) -> Fields:
     """Stands in for each call of boto3."""
-    if operation.endswith("BucketVersioning") and case in SIZE_FILTERS:
-        return {"Status": "Enabled"}
     if operation == "CreateMultipartUpload" and params["Key"].endswith("/"):
         # Such a key is a directory. The case only needs some second upload.
         params = {**params, "Key": params["Key"] + "file"}

@@ -19,7 +19,9 @@ minio=${MINIO:-$(command -v minio || echo "${XDG_CACHE_HOME:-$HOME/.cache}/atoll
   { echo "install $suite/requirements.txt, pytest-timeout, django-storages and s3fs, and name that Python in PYTHON" >&2; exit 1; }
 
 # These cases wait for days of ten seconds.
-expiring=('test_lifecycle*_expiration' 'test_lifecycle_expiration_tags[12]' 'test_lifecycle_expiration_size_*')
+expiring=('test_lifecycle*_expiration' 'test_lifecycle_expiration_tags[12]' 'test_lifecycle_expiration_size_*'
+  'test_lifecycle_expiration_*noncur*' 'test_lifecycle_expiration_versioned_tags2' 'test_lifecycle_deletemarker_expiration_with_days_tag'
+  'test_delete_marker_expiration')
 mapfile -t listed < <(sed '/^#/d; /^$/d' scripts/s3-tests.txt)
 
 dir=$(mktemp -d) servers=()

@@ -57,7 +57,7 @@ func (l Lock) Refusal(what string, now clock.Reading) error {
 // HoldsLocks reports whether a medium may have locked data. Every guard asks it that keeps a credential from
 // weakening what such data relies on, such as redundancy, disks and servers.
 func (m *Medium) HoldsLocks(now clock.Reading) bool {
-	return (m.State == MediumLive || m.State == MediumTrashed) && m.Lock.Holds(now)
+	return (m.State == MediumLive || m.State == MediumTrashed) && m.Lock.Holds(now) || m.HasObjectLock()
 }
 
 // LongestLock returns the cluster's cap on the length of locks.

@@ -393,7 +393,7 @@ func checkChange(old, m Medium) error {
 	if !same && (m.Parent != nil || len(m.Ancestors) > 0) {
 		return fmt.Errorf("a medium cannot change its parent: %w", atoll.ErrInvalid)
 	}
-	return nil
+	return checkObjectLock(old, m)
 }
 
 // RemoveMedium is the last step of a deletion: it removes record and head, and

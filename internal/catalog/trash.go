@@ -65,7 +65,7 @@ func (c *Catalog) discard(ctx context.Context, w string, m Medium, note Trash) (
 	if err == nil && m.State != MediumLive {
 		err = fmt.Errorf("its state is %q: %w", m.State, atoll.ErrConflict)
 	}
-	if err != nil {
+	if err := cmp.Or(err, m.refuseRemoval()); err != nil {
 		return nil, nil, m, err
 	}
 	cmps := []Cmp{{Key: recordKey(m.ID), Rev: m.Rev}, {Key: headKey(m.ID), Rev: h.Rev}}

@@ -71,6 +71,17 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 	return string(text), err
 }
 
+// refuseObjectLock keeps a bucket with Object Lock from following another cluster, which could send it any contents.
+func (g *Manager) refuseObjectLock(ctx context.Context, m catalog.Mirror) error {
+	for i := range m.Media {
+		if rec, err := g.member(ctx, m, i); err == nil && rec.HasObjectLock() { // Its step refuses it too, and reports any error.
+			return api.WithHint(fmt.Errorf("bucket %q has Object Lock, so it cannot follow another cluster: %w", rec.Name, atoll.ErrDenied),
+				"stop its writers, let the follower catch up, and promote that with --force")
+		}
+	}
+	return nil
+}
+
 // bucketOf returns the first of buckets that a key was made for: as a key of its owner, or limited to it.
 func bucketOf(buckets []offeredBucket, user, limit, limitOwner string) (offeredBucket, bool) {
 	for _, b := range buckets {
@@ -189,6 +200,9 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 	}
 	err = untilNoConflict(func() (err error) {
 		if rec, err = g.member(ctx, m, b.Index); err != nil {
+			return err
+		}
+		if err := rec.RefuseObjectLock(); err != nil { // Restored metadata have forgotten its promotion.
 			return err
 		}
 		next := rec

@@ -96,6 +96,9 @@ func (g *Manager) rollBack(ctx context.Context, m catalog.Mirror, command string
 func (g *Manager) DemoteMirror(ctx context.Context, r *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
 	if err == nil && m.Role != catalog.MirrorFollower {
+		err = g.refuseObjectLock(ctx, m)
+	}
+	if err == nil && m.Role != catalog.MirrorFollower {
 		err = g.changeRole(ctx, m, catalog.MirrorDemoting, g.demote)
 	}
 	if err != nil {

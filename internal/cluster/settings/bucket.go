@@ -31,6 +31,15 @@ func NoteBucketPages(m *catalog.Medium) {
 	}
 }
 
+// versionedPages is the value of WasBucket for a file system that may have format 4.
+const versionedPages = "versions"
+
+// HasVersionedPages is HasBucketPages for the format of a bucket with versioning.
+func HasVersionedPages(m catalog.Medium) bool { return WasBucket.Of(m) == versionedPages }
+
+// NoteVersionedPages makes HasVersionedPages true.
+func NoteVersionedPages(m *catalog.Medium) { WasBucket.Set(m, versionedPages) }
+
 // WithBucketOf returns a record with what a newer one of the same medium says about being a bucket. The record
 // that an open medium keeps does not follow changes of properties.
 func WithBucketOf(m, newer catalog.Medium) catalog.Medium {

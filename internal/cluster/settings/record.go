@@ -52,7 +52,9 @@ func create(m, parent *catalog.Medium, s Settings, props map[string]string) erro
 	if err := checkMinimumFits(&next); err != nil {
 		return err
 	}
-	if parent != nil && HasBucketPages(*parent) {
+	if parent != nil && HasVersionedPages(*parent) {
+		NoteVersionedPages(&next)
+	} else if parent != nil && HasBucketPages(*parent) {
 		NoteBucketPages(&next)
 	}
 	*m = next

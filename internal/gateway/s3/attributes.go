@@ -8,7 +8,7 @@ import (
 )
 
 func (q *request) getAttributes() error {
-	o, err := q.store.findKey(q.objectKey)
+	o, err := q.findObject()
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,13 @@ func (q *request) withOrigin() context.Context {
 	return api.WithOrigin(q.ctx, o)
 }
 
+// note records what the request has done. Like ChangesSince, the text names no keys.
+func (q *request) note(text string) {
+	if q.Note != nil {
+		q.Note(context.WithoutCancel(q.withOrigin()), q.bucket.Name, text)
+	}
+}
+
 // ChangesSince describes how public access and expiry differ from older rules. It names no keys or prefixes, since those
 // who read events may have no access to the bucket.
 func (r *Rules) ChangesSince(old *Rules) (changes []string) {
@@ -44,6 +51,9 @@ func (r *Rules) ChangesSince(old *Rules) (changes []string) {
 	default:
 		changes = append(changes, "remove expiry rules of bucket")
 	}
+	if r.ObjectLock && !old.ObjectLock {
+		changes = append(changes, "enable Object Lock of bucket")
+	}
 	return changes
 }
 
@@ -51,6 +61,9 @@ func (r *Rules) earliestExpiry() string {
 	var days []int
 	var dates []string
 	for _, rule := range r.Lifecycle {
+		if n := rule.Noncurrent; n != nil && rule.Status == "Enabled" {
+			days = append(days, n.Days)
+		}
 		switch e := rule.Expiration; {
 		case e == nil || rule.Status != "Enabled":
 		case e.Days != nil:

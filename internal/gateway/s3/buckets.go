@@ -2,6 +2,7 @@ package s3
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -32,6 +33,8 @@ type Rules struct {
 	PublicACL bool         `json:"publicAcl,omitempty"`
 	Block     *accessBlock `json:"block,omitempty"`
 	Suspended []grant      `json:"suspended,omitempty"` // Suspended has the policy's grants while Block keeps them out of Public.
+
+	ObjectLock bool `json:"objectLock,omitempty"` // The catalog looks for this field too.
 }
 
 func (q *request) configure(status int, change func(*Rules)) error {
@@ -101,7 +104,7 @@ func (q *request) createBucket() error {
 		if err := api.CheckBucketName(q.bucketName); err != nil {
 			return refuse(400, "InvalidBucketName", "%v", err)
 		}
-		if err := q.checkNewBucketACL(); err != nil {
+		if err := cmp.Or(q.checkNewBucketACL(), q.checkNewBucketLock()); err != nil {
 			return err
 		}
 		q.committed = true
@@ -119,23 +122,47 @@ func (q *request) createBucket() error {
 	if err != nil {
 		return err
 	}
+	if err := q.lockNewBucket(b, isNew); err != nil {
+		return err
+	}
 	q.w.Header().Set("Location", "/"+q.bucketName)
 	return q.finishCreation(b, isNew)
 }
 
-// deleteBucket refuses while there are files, keys or versions. Empty directories and unfinished uploads go with the bucket.
-func (q *request) deleteBucket() error {
+// requireEmpty refuses a bucket with files, keys or versions of objects. Empty directories and unfinished uploads do not count.
+func (q *request) requireEmpty() error {
+	keys, err := q.store.VersionedKeys("", 1)
+	if err != nil {
+		return err
+	}
+	if len(keys) > 0 {
+		return refuse(409, "BucketNotEmpty", "The bucket is not empty: it has versions or delete markers of %q.", keys[0])
+	}
 	w := &walker{store: q.store, ctx: q.ctx, visit: func(key string, o *fs.Object) error {
 		if o.IsDir() && o.Label == "" {
 			return nil
 		}
 		return refuse(409, "BucketNotEmpty", "The bucket is not empty: it has %q.", key)
 	}}
-	if err := w.run(); err != nil { // Other requests need not be held up to find that out.
+	return w.run()
+}
+
+func (q *request) deleteBucket() error {
+	if err := q.requireEmpty(); err != nil { // Other requests need not be held up to find that out.
 		return err
 	}
 	q.committed = true
-	err := q.visit.Delete(q.ctx, w.run)
+	v, cleared := q.store.Versioning(), false
+	err := q.visit.Delete(q.ctx, func() error {
+		if err := q.requireEmpty(); err != nil || !v.ObjectLock || v.Medium != q.bucket.ID {
+			return err
+		}
+		cleared = true
+		return q.setLockFlag(q.ctx, false)
+	})
+	if err != nil && cleared {
+		_ = q.setLockFlag(context.WithoutCancel(q.withOrigin()), true) // Otherwise the next request does it.
+	}
 	switch {
 	case errors.Is(err, atoll.ErrBusy):
 		return refuse(409, "OperationAborted", "%v", err)

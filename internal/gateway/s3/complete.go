@@ -50,6 +50,7 @@ func (q *request) completeUpload() error {
 	if err != nil {
 		return err
 	}
+	q.announceVersion(o)
 	q.announceExpiry(o)
 	return q.reply("CompleteMultipartUploadResult", func(d *document) {
 		d.text("Location", q.location())
@@ -75,7 +76,7 @@ func (q *request) location() string {
 
 // completed returns the object if this upload has made it of these parts, and otherwise errNoSuchUpload.
 func (q *request) completed(stated []statedPart) (object, error) {
-	o, err := q.store.findKey(q.objectKey)
+	o, err := q.store.findVersion(q.objectKey, "")
 	if err == nil {
 		q.store.release(o.Ino)
 	}
@@ -130,7 +131,11 @@ func (q *request) assemble(stated []statedPart) (object, error) {
 	if whole.checksum.algorithm != "" {
 		whole.partSums = string(partSums(parts))
 	}
-	return q.storeObject(label{upload: q.query.Get("uploadId"), headers: upload.headers, tags: upload.tags}, func(ino uint64) (digests, error) {
+	headers, lock, err := splitLock(upload.headers)
+	if err != nil {
+		return object{}, err
+	}
+	return q.storeObject(label{upload: q.query.Get("uploadId"), headers: headers, tags: upload.tags}, lock, func(ino uint64) (digests, error) {
 		at := int64(0)
 		for _, part := range parts {
 			if err := q.share(part, ino, at); err != nil {

@@ -32,7 +32,7 @@ func (c condition) allowWrite(p path, old *fs.Object) error {
 		return errNoSuchKey
 	case old == nil:
 		return nil
-	case !isKey(old):
+	case !old.IsKey():
 		return keyConflict(p.names, "a link or a special file")
 	case c == condition{}:
 		return nil

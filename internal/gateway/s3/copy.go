@@ -25,6 +25,8 @@ type source struct {
 	io.Reader
 	size   int64
 	key    string
+	id     string // id names the version, if its bucket has versioning.
+	byID   bool
 	shares bool // The object is in the destination's file system.
 	close  func(err error)
 }
@@ -32,8 +34,8 @@ type source struct {
 // openSource opens the object that the request names, or a span of it, if the client may read it and the conditions hold.
 func (q *request) openSource(want *span) (src source, err error) {
 	address, version, _ := strings.Cut(q.header.Get(headerCopySource), "?versionId=")
-	if version != "" && version != nullVersion {
-		return src, notImplemented("versions of objects")
+	if _, err := parseVersion(version); err != nil {
+		return src, err
 	}
 	address, err = url.PathUnescape(address)
 	name, key, _ := strings.Cut(strings.TrimPrefix(address, "/"), "/")
@@ -56,9 +58,14 @@ func (q *request) openSource(want *span) (src source, err error) {
 		}
 	}
 	if visit.Primary != nil {
-		src, err = q.openRemoteSource(visit.Primary, b, key, want)
+		src, err = q.openRemoteSource(visit.Primary, b, key, version, want)
+	} else if s := (store{visit.Files}); denied != nil && version != "" && s.versioned() { // A policy makes only the current version public.
+		err = denied
 	} else {
-		src, err = q.openLocalSource(store{visit.Files}, key, want)
+		src, err = q.openLocalSource(s, key, version, want)
+	}
+	if err == errMarker {
+		err = invalidRequest("The source of a copy cannot be a delete marker.")
 	}
 	if err != nil {
 		visit.Leave(transient(err))
@@ -66,6 +73,9 @@ func (q *request) openSource(want *span) (src source, err error) {
 	}
 	if denied != nil { // A policy makes an object public, but not its tags.
 		src.tags = nil
+	}
+	if src.byID = version != "" && src.id != ""; src.id != "" {
+		q.w.Header().Set("X-Amz-Copy-Source-Version-Id", src.id)
 	}
 	closeObject := src.close
 	src.key, src.shares, src.close = key, shares, func(err error) {
@@ -79,8 +89,8 @@ func (q *request) openSource(want *span) (src source, err error) {
 	return src, nil
 }
 
-func (q *request) openLocalSource(s store, key string, want *span) (source, error) {
-	o, err := s.findKey(key)
+func (q *request) openLocalSource(s store, key, version string, want *span) (source, error) {
+	o, err := s.findVersion(key, version)
 	if err != nil {
 		return source{}, err
 	}
@@ -89,13 +99,20 @@ func (q *request) openLocalSource(s store, key string, want *span) (source, erro
 		s.release(o.Ino)
 		return source{}, errInvalidRange
 	}
-	return source{object: o, Reader: &fileReader{q.ctx, s, o, part}, size: part.size, close: func(error) { s.release(o.Ino) }}, nil
+	src := source{object: o, Reader: &fileReader{q.ctx, s, o, part}, size: part.size, close: func(error) { s.release(o.Ino) }}
+	if s.versioned() {
+		src.id = o.versionID()
+	}
+	return src, nil
 }
 
 // openRemoteSource reads from the source's primary, which checks the access key's permission again.
-func (q *request) openRemoteSource(primary http.RoundTripper, b Bucket, key string, want *span) (src source, err error) {
+func (q *request) openRemoteSource(primary http.RoundTripper, b Bucket, key, version string, want *span) (src source, err error) {
 	get := (&http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/" + b.address() + "/" + key}, Header: http.Header{}}).WithContext(q.ctx)
 	get.Header.Set(headerKey, q.key.ID)
+	if version != "" {
+		get.URL.RawQuery = "versionId=" + version
+	}
 	if want != nil {
 		get.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", want.off, want.off+want.size-1))
 	}
@@ -103,8 +120,12 @@ func (q *request) openRemoteSource(primary http.RoundTripper, b Bucket, key stri
 	if err != nil {
 		return src, fmt.Errorf("read from the source's primary: %v: %w", err, atoll.ErrUnreachable)
 	}
-	src = source{Reader: remoteReader{resp.Body}, size: resp.ContentLength, close: func(error) { _ = resp.Body.Close() }}
+	src = source{Reader: remoteReader{resp.Body}, size: resp.ContentLength, id: resp.Header.Get(headerVersion), close: func(error) { _ = resp.Body.Close() }}
 	switch status := resp.StatusCode; {
+	case status == http.StatusMethodNotAllowed:
+		err = errMarker
+	case status == http.StatusNotFound && version != "" && version != nullVersion:
+		err = errNoSuchVersion
 	case status == http.StatusNotFound:
 		err = errNoSuchKey
 	case status == http.StatusForbidden:
@@ -151,7 +172,8 @@ func (q *request) copyObject() (err error) {
 	newHeaders, badHeaders := q.replaces("X-Amz-Metadata-Directive")
 	newTags, badTags := q.replaces("X-Amz-Tagging-Directive")
 	a, badAlgorithm := parseAlgorithm(q.header.Get(checksumPrefix + "Algorithm"))
-	if err := cmp.Or(badLabel, badHeaders, badTags, badAlgorithm); err != nil {
+	lock, badLock := q.requestedLock()
+	if err := cmp.Or(badLabel, badHeaders, badTags, badAlgorithm, badLock); err != nil {
 		return err
 	}
 	src, err := q.openSource(nil)
@@ -159,7 +181,8 @@ func (q *request) copyObject() (err error) {
 		return err
 	}
 	defer func() { src.close(err) }()
-	if src.shares && src.key == q.objectKey && !newHeaders && !newTags && a == "" && q.header.Get("X-Amz-Storage-Class") == "" {
+	changes := newHeaders || newTags || a != "" || src.byID || q.header.Get("X-Amz-Storage-Class")+q.header.Get(headerEncryption) != ""
+	if src.shares && src.key == q.objectKey && !changes {
 		return invalidRequest("A copy of an object onto itself must change something, such as its metadata.")
 	}
 	if !newHeaders {
@@ -171,7 +194,7 @@ func (q *request) copyObject() (err error) {
 	var o object
 	keepsChecksum := a == "" || a == src.checksum.algorithm
 	if src.shares && src.size > 0 && keepsChecksum {
-		o, err = q.storeObject(l, func(ino uint64) (digests, error) { return src.digests, q.share(src.object, ino, 0) })
+		o, err = q.storeObject(l, lock, func(ino uint64) (digests, error) { return src.digests, q.share(src.object, ino, 0) })
 	} else {
 		content := newPayload(src, src.size, src.size)
 		if err = content.compute(cmp.Or(a, src.checksum.algorithm)); err == nil {

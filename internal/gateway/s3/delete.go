@@ -13,22 +13,56 @@ const (
 	maxBatchBody = 2 << 20
 )
 
-// removeKey deletes an object if the condition holds. A key that cannot exist is as good as deleted.
-func (q *request) removeKey(key string, c deleteCondition) error {
-	p, err := parseKey(key)
-	if err != nil {
-		return nil
+// removeKey deletes an object, or one version of it, if the condition holds. A key that cannot exist is as good as
+// deleted. In a bucket with versioning, it returns the version that it has deleted or the marker that it has put.
+func (q *request) removeKey(key, id string, c deleteCondition) (o object, err error) {
+	selector, err := parseVersion(id)
+	p, badKey := parseKey(key)
+	if err != nil || badKey != nil {
+		return o, err
 	}
 	if _, err := q.store.Attr(fs.Root); err != nil { // A file system that has closed is found out while a retry is still safe.
-		return err
+		return o, err
 	}
 	q.committed = true
-	return q.store.remove(p, c.check)
+	if !q.store.versioned() {
+		if selector <= fs.NullVersion {
+			err = q.store.remove(p, c.check)
+		}
+		if !q.store.overtaken(err) {
+			return o, err
+		}
+	}
+	t := q.keyTarget(key)
+	t.Allow = func(found *fs.Object) error {
+		if found != nil {
+			o, _ := newObject(*found) // The file system has the lock, so a damaged label does not matter.
+			return c.check(o)
+		}
+		if _, badKey := parseNewKey(key); badKey != nil || c != (deleteCondition{}) {
+			return errNoSuchKey
+		}
+		return nil
+	}
+	if id != "" {
+		return q.store.deleteVersion(q.ctx, p, selector, t)
+	}
+	if o, err = q.store.putMarker(q.ctx, p, t); err == errNoSuchKey {
+		return o, nil
+	}
+	return o, err
 }
 
 func (q *request) deleteObject() error {
-	if err := q.removeKey(q.objectKey, deleteConditionOf(q.header)); err != nil {
+	o, err := q.removeKey(q.objectKey, q.query.Get("versionId"), deleteConditionOf(q.header))
+	if err != nil {
 		return err
+	}
+	if o.Ino != 0 {
+		q.w.Header().Set(headerVersion, o.versionID())
+	}
+	if o.Marker {
+		q.w.Header().Set(headerMarker, "true")
 	}
 	if err := q.store.SyncObjects(); err != nil {
 		return err
@@ -52,17 +86,18 @@ func (q *request) deleteObjects() error {
 	if len(batch.Objects) == 0 || len(batch.Objects) > maxBatch {
 		return refuse(400, "MalformedXML", "A request can delete 1 to %d keys.", maxBatch)
 	}
-	failures := make([]error, len(batch.Objects))
+	failures, markers := make([]error, len(batch.Objects)), make([]string, len(batch.Objects))
 	for i, o := range batch.Objects {
 		err := q.permit(q.bucket, objectScope, true, trimSlashes(o.Key))
 		switch {
 		case err != nil:
-		case o.Version != "" && o.Version != nullVersion:
-			err = notImplemented("versions of objects")
 		case len(o.Other) > 0:
 			err = o.Other.refuse("a deletion")
 		default:
-			err = q.removeKey(trimSlashes(o.Key), o.deleteCondition)
+			var changed object
+			if changed, err = q.removeKey(trimSlashes(o.Key), o.Version, o.deleteCondition); err == nil && changed.Marker {
+				markers[i] = changed.versionID()
+			}
 		}
 		failures[i] = err
 		if transient(err) {
@@ -80,6 +115,10 @@ func (q *request) deleteObjects() error {
 			identify := func() {
 				d.text("Key", o.Key)
 				d.optional("VersionId", o.Version)
+				if markers[i] != "" {
+					d.flag("DeleteMarker", true)
+					d.text("DeleteMarkerVersionId", markers[i])
+				}
 			}
 			if failures[i] != nil {
 				d.element("Error", func() {

@@ -5,6 +5,11 @@
 // made on purpose is the key that ends in a slash. Unfinished multipart uploads are
 // directories below .s3-uploads, with a file for each part.
 //
+// # Versions
+//
+// The file system keeps a key's versions and enforces their locks. This package decides who may ask for what
+// (versions.go, objectlock.go).
+//
 // # The path of a request
 //
 // Any server checks the signature and the permission. If another is the bucket's primary, it
@@ -19,7 +24,7 @@
 //	OB2  No answer shows a change by S3 that is not durable, nor an entry of a file that is not. Data that
 //	     a mount has written and directories that it has renamed may show before it syncs them.
 //	OB3  An ETag without a dash is the MD5 of the content. Different contents have different ETags.
-//	OB4  A listing is in the byte order of whole keys, and has every key that exists throughout.
+//	OB4  A listing is in the byte order of whole keys, and has every key and version that exists throughout.
 //	OB5  A request for anything that is not implemented is refused before it changes anything.
 //	OB6  Symbolic links are never followed, so a key that is limited to a prefix stays below it.
 //	OB7  A signature covers all that selects the operation and its object, with V2 too.

@@ -74,6 +74,9 @@ func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (unfinis
 	if slices.ContainsFunc(b.Rules.Lifecycle, func(r lifecycleRule) bool { return r.Expiration != nil }) {
 		err = errors.Join(err, g.expireObjects(ctx, s, b, clock))
 	}
+	if s.versioned() && b.Rules.HasLifecycle() {
+		err = errors.Join(err, g.expireVersions(ctx, s, b, clock))
+	}
 	return unfinished, cmp.Or(err, s.SaveArrival(), s.SyncObjects())
 }
 
@@ -97,7 +100,7 @@ func (g *Gateway) expireObjects(ctx context.Context, s store, b Bucket, clock Cl
 		}
 	}()
 	w := &walker{store: s, ctx: ctx, visit: func(key string, found *fs.Object) error {
-		if o, err := newObject(*found); err != nil || !isKey(found) || !due(key, o, whole) {
+		if o, err := newObject(*found); err != nil || !found.IsKey() || !due(key, o, whole) {
 			return nil
 		}
 		current, err := g.Backend.Find(ctx, b.Name) // The rules may be withdrawn during a long pass.
@@ -105,7 +108,11 @@ func (g *Gateway) expireObjects(ctx context.Context, s store, b Bucket, clock Cl
 			return cmp.Or(err, errStop)
 		}
 		b = current
-		err = s.expire(key, due)
+		if s.versioned() {
+			err = s.hideExpired(ctx, key, due)
+		} else {
+			err = s.expire(key, due)
+		}
 		if err == errPrecondition || missing(err) || errors.Is(err, fs.ErrPerm) { // An immutable file does not hold up the others.
 			return nil
 		}
@@ -143,7 +150,7 @@ func (s store) expire(key string, due func(key string, o object, arrival int64) 
 		err = remove(fs.Target{Dir: dirs[len(p.parents())].Ino, Name: p.name(), Allow: func(found *fs.Object) error {
 			o, err := newObject(*found)
 			switch {
-			case err != nil || !isKey(found) || found.IsDir() != p.isDir || !due(key, o, arrival):
+			case err != nil || !found.IsKey() || found.IsDir() != p.isDir || !due(key, o, arrival):
 				return errPrecondition
 			case s.DirRenames() != renames: // The object may have another key by now.
 				return errContended

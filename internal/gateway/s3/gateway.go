@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/locate"
@@ -44,7 +46,9 @@ type Bucket struct {
 	ID      atoll.MediumID
 	Owner   string
 	Created time.Time
-	Rules   *Rules // Rules is shared, and must not be changed.
+	// Encrypted says that all of the bucket's data are encrypted at rest.
+	Encrypted bool
+	Rules     *Rules // Rules is shared, and must not be changed.
 }
 
 // Visit is the use of a bucket by one request. It has either Files or Primary.
@@ -59,6 +63,8 @@ type Visit struct {
 	Replicas *locate.Reader
 	// Leave ends the visit. stale says that the bucket may be elsewhere by now.
 	Leave func(stale bool)
+	// AllowVersions must succeed before Files gets versioning. It is nil if Files cannot be changed.
+	AllowVersions func(ctx context.Context) error
 	// Delete removes the bucket if check, which runs while no other request does, returns nil. Files is
 	// unusable afterwards.
 	Delete func(ctx context.Context, check func() error) error
@@ -97,6 +103,14 @@ type Options struct {
 	Healthy func() error
 	// CheckACLLevel returns an error while some server may not know ACLs and public access blocks.
 	CheckACLLevel func() error
+	// CheckVersionLevel does the same for object versions and Object Lock.
+	CheckVersionLevel func() error
+	// LongestLock returns the cap on retention, or 0. Nil stands for none.
+	LongestLock func() time.Duration
+	// Clock dates retentions. Nil stands for the machine's.
+	Clock *clock.Clock
+	// Note, unless nil, records an event about a bucket.
+	Note func(ctx context.Context, bucket, text string)
 }
 
 // Gateway answers S3 requests.
@@ -108,6 +122,10 @@ type Gateway struct {
 
 // New returns a gateway. It holds nothing between requests.
 func New(o Options) *Gateway {
+	o.Clock = clock.OrMachine(o.Clock)
+	if o.LongestLock == nil {
+		o.LongestLock = func() time.Duration { return 0 }
+	}
 	return &Gateway{Options: o, metrics: newMetrics(), recheck: time.Second}
 }
 
@@ -202,7 +220,12 @@ func (q *request) try() (err error) {
 		return q.forward()
 	}
 	q.store = store{q.visit.Files}
-	err = q.op.do(q)
+	if err := cmp.Or(q.confirmEncryption(), q.reconcileLock()); err != nil {
+		return err
+	}
+	if err = q.op.do(q); q.bypassed {
+		q.note("bypass governance retention in bucket")
+	}
 	if _, ok := errors.AsType[*apiError](err); ok && q.op.name != "DeleteBucket" {
 		if err := q.store.SyncObjects(); err != nil { // The refusal may rest on another request's change (OB2).
 			return err

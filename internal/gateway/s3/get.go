@@ -86,7 +86,16 @@ func (q *request) wantedSpan(o object) (s span, partial bool, err error) {
 // getObject answers GET and HEAD. It sends the very file whose ACL it has seen.
 // A client that may only list the key learns that it is missing, and nothing else.
 func (q *request) getObject() error {
-	o, err := q.store.findKey(q.objectKey)
+	id := q.query.Get("versionId")
+	if id != "" && (id != nullVersion || q.store.versioned()) { // Only the current version can be public.
+		if err := q.permit(q.bucket, objectScope, false, q.objectKey); err != nil {
+			return err
+		}
+	}
+	o, err := q.store.findVersion(q.objectKey, id)
+	if q.unreadable == nil {
+		q.identify(o, err)
+	}
 	if err == errNoSuchKey && q.unreadable != nil && !q.bucket.isPublic(listScope, q.objectKey) {
 		return q.unreadable
 	}
@@ -170,6 +179,11 @@ func (q *request) describeObject(o object, whole bool) {
 	h.Set("Accept-Ranges", "bytes")
 	if len(o.tags) > 0 && q.permit(q.bucket, objectScope, false, q.objectKey) == nil {
 		h.Set("X-Amz-Tagging-Count", strconv.Itoa(len(o.tags)))
+	}
+	if locks := lockHeaders(o.Lock); locks != nil && q.permit(q.bucket, objectScope, false, q.objectKey) == nil {
+		for _, p := range locks {
+			h.Set(p.Key, p.Value)
+		}
 	}
 	if number, _ := q.number("partNumber", 0, maxParts); number > 0 && len(o.parts) > 0 {
 		h.Set("X-Amz-Mp-Parts-Count", strconv.FormatInt(o.partCount(), 10))

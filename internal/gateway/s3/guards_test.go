@@ -65,7 +65,10 @@ func (g *guarded) Configure(_ context.Context, _ Bucket, change func(*Rules)) er
 }
 
 func (g *guarded) Open(context.Context, *Key, Bucket, bool) (Visit, error) {
-	return Visit{Files: g.store.Client, Leave: func(bool) {}, Delete: func(_ context.Context, check func() error) error { return check() }}, nil
+	return Visit{
+		Files: g.store.Client, Leave: func(bool) {}, AllowVersions: func(context.Context) error { return nil },
+		Delete: func(_ context.Context, check func() error) error { return check() },
+	}, nil
 }
 
 // requestOf returns a request that user has signed, unless that is empty.

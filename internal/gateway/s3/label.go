@@ -3,6 +3,7 @@ package s3
 import (
 	"encoding/binary"
 	"fmt"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
@@ -26,20 +27,22 @@ import (
 //
 // A file system that is no bucket, but may have format 3 in its working state or a version, has the property atoll.bucket.was=true
 // in its record: a former bucket, its clones, and whatever has received a bucket's pages. Its copies and mirrors state level 6.
+// One that may have format 4 has atoll.bucket.was=versions, even as a bucket, and they state level 8.
 //
 // A bucket's rules are JSON in the property atoll.bucket.rules of its record in the catalog:
 //
 //	policy      the bucket policy as it was sent
 //	public      what that allows anyone: prefix, exact (only that very key or prefix), list (else read)
 //	cors        rules: id, origins, methods, headers, expose, maxAge
-//	lifecycle   rules: id, status, prefix, filter, expiration, abort
+//	lifecycle   rules: id, status, prefix, filter, expiration, abort; from level 8: noncurrent (days, newer), markers
 //	tags        key, value
 //	publicAcl   from level 7: the bucket's ACL is public-read; its entry in public has the field acl
 //	block       from level 7: the public access block: blockAcls, ignoreAcls, blockPolicy, ignorePolicy
 //	suspended   from level 7: the policy's entries of public, while ignorePolicy is set
+//	objectLock  from level 8: true while the bucket has Object Lock, so that it must not be removed or rolled back
 //
 // An object with the ACL public-read has that value for X-Amz-Acl among the headers of its label. While the rules allow such
-// objects, public has an entry for the empty key, with exact and acl.
+// objects, public has an entry for the empty key, with exact and acl. An upload has the X-Amz-Object-Lock- headers of its object among its own.
 const (
 	labelMagic   = 'O'
 	labelVersion = 1
@@ -89,6 +92,12 @@ func (l *label) encode() string {
 		}
 	}
 	return string(b)
+}
+
+// ofDir encodes the label for a directory that is put now. The directory may be much older than its key.
+func (l *label) ofDir() string {
+	l.stamp = uint64(time.Now().UnixNano())
+	return l.encode()
 }
 
 // decodeLabel is the inverse of encode. An inode without a label has the zero one.

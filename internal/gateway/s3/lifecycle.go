@@ -26,13 +26,17 @@ type lifecycleConfiguration struct {
 }
 
 type lifecycleRule struct {
-	ID         string      `json:"id"`
-	Prefix     *string     `json:"prefix,omitempty"` // This is the older form of a filter.
-	Filter     *filter     `json:"filter,omitempty"`
-	Status     string      `json:"status"`
-	Expiration *expiration `json:"expiration,omitempty"`
-	Abort      *abort      `xml:"AbortIncompleteMultipartUpload" json:"abort,omitempty"`
-	Other      unknown     `xml:",any" json:"-"`
+	ID         string                `json:"id"`
+	Prefix     *string               `json:"prefix,omitempty"` // This is the older form of a filter.
+	Filter     *filter               `json:"filter,omitempty"`
+	Status     string                `json:"status"`
+	Expiration *expiration           `json:"expiration,omitempty"`
+	Noncurrent *noncurrentExpiration `xml:"NoncurrentVersionExpiration" json:"noncurrent,omitempty"`
+	Abort      *abort                `xml:"AbortIncompleteMultipartUpload" json:"abort,omitempty"`
+	Other      unknown               `xml:",any" json:"-"`
+
+	// Markers is stored in place of Expiration.Markers, because older servers cannot take an expiration without a time.
+	Markers *bool `xml:"-" json:"markers,omitempty"`
 }
 
 type filter struct {
@@ -45,9 +49,18 @@ type filter struct {
 }
 
 type expiration struct {
-	Days  *int       `json:"days,omitempty"`
-	Date  *time.Time `json:"date,omitempty"`
-	Other unknown    `xml:",any" json:"-"`
+	Days    *int       `json:"days,omitempty"`
+	Date    *time.Time `json:"date,omitempty"`
+	Markers *bool      `xml:"ExpiredObjectDeleteMarker" json:"-"`
+	Other   unknown    `xml:",any" json:"-"`
+}
+
+// hasOneTime reports whether exactly one element says when. Some clients add Markers as false to the others.
+func (e *expiration) hasOneTime() bool {
+	if e.Days == nil && e.Date == nil {
+		return e.Markers != nil
+	}
+	return (e.Days == nil || e.Date == nil) && (e.Markers == nil || !*e.Markers)
 }
 
 type abort struct {
@@ -72,18 +85,18 @@ func (r *lifecycleRule) check() error {
 	switch {
 	case len(e.Other) > 0:
 		return e.Other.refuse(where)
-	case r.Status != "Enabled" && r.Status != "Disabled", r.Expiration != nil && (e.Days == nil) == (e.Date == nil):
+	case r.Status != "Enabled" && r.Status != "Disabled", r.Expiration != nil && !e.hasOneTime():
 		return errMalformedXML
 	case len(r.ID) > maxRuleID:
 		return invalidArgument("A rule's ID can have at most %d bytes.", maxRuleID)
-	case r.Expiration == nil && r.Abort == nil:
-		return invalidRequest("A rule needs Expiration or AbortIncompleteMultipartUpload.")
+	case r.Expiration == nil && r.Noncurrent == nil && r.Abort == nil:
+		return invalidRequest("A rule needs Expiration, NoncurrentVersionExpiration or AbortIncompleteMultipartUpload.")
 	case e.Days != nil && (*e.Days < 1 || *e.Days > maxDays), r.Abort != nil && (r.Abort.Days < 1 || r.Abort.Days > maxDays):
 		return invalidArgument("The number of days must be from 1 to %d.", maxDays)
 	case e.Date != nil && !e.Date.Equal(e.Date.Truncate(day)):
 		return invalidArgument("The date must be at midnight UTC.")
 	}
-	return nil
+	return r.checkVersions()
 }
 
 // covers reports whether an enabled rule applies to an object.
@@ -147,7 +160,7 @@ func (r *Rules) abandonment(upload object) (at time.Time) {
 func (r *Rules) HasLifecycle() bool { return len(r.Lifecycle) > 0 }
 
 func (q *request) announceExpiry(o object) {
-	if !q.bucket.Rules.HasLifecycle() || q.bucket.Version != "" {
+	if !q.bucket.Rules.HasLifecycle() || q.bucket.Version != "" || o.Sequence != 0 && !o.Latest {
 		return
 	}
 	_, _, arrival, err := q.store.locateKey(q.objectKey)
@@ -174,11 +187,21 @@ func (q *request) putLifecycle() error {
 		if err := rule.check(); err != nil {
 			return err
 		}
+		if e := rule.Expiration; e != nil && e.Days == nil && e.Date == nil {
+			rule.Expiration, rule.Markers = nil, e.Markers
+		} else if e != nil {
+			e.Markers = nil // It is false, which says nothing.
+		}
 		rule.ID = cmp.Or(rule.ID, rand.Text())
 		if ids[rule.ID] {
 			return invalidArgument("Two rules have the ID %q.", rule.ID)
 		}
 		ids[rule.ID] = true
+	}
+	if slices.ContainsFunc(c.Rules, func(r lifecycleRule) bool { return r.Noncurrent != nil || r.Markers != nil }) {
+		if err := q.CheckVersionLevel(); err != nil {
+			return err
+		}
 	}
 	return q.configure(http.StatusOK, func(r *Rules) { r.Lifecycle = c.Rules })
 }
@@ -187,5 +210,11 @@ func (q *request) getLifecycle() error {
 	if !q.bucket.Rules.HasLifecycle() {
 		return refuse(404, "NoSuchLifecycleConfiguration", "The bucket has no lifecycle rules.")
 	}
-	return q.replyEncoded("LifecycleConfiguration", lifecycleConfiguration{q.bucket.Rules.Lifecycle})
+	rules := slices.Clone(q.bucket.Rules.Lifecycle)
+	for i, rule := range rules {
+		if rule.Markers != nil {
+			rules[i].Expiration = &expiration{Markers: rule.Markers}
+		}
+	}
+	return q.replyEncoded("LifecycleConfiguration", lifecycleConfiguration{rules})
 }

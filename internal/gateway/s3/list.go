@@ -13,8 +13,6 @@ const (
 	maxPage = 1000
 	// entryMemory is about what one entry of a page takes, together with its XML.
 	entryMemory = 1 << 10
-	// nullVersion is the only version that an object has.
-	nullVersion = "null"
 )
 
 // listing asks for one page.
@@ -68,7 +66,7 @@ func (s store) list(ctx context.Context, l listing) (p page, err error) {
 	}
 	w := &walker{store: s, ctx: ctx, prefix: l.prefix, from: l.after + "\x00", skipTrash: true}
 	w.visit = func(key string, found *fs.Object) error {
-		if !isKey(found) {
+		if !found.IsKey() {
 			return nil
 		}
 		group := l.commonPrefix(key)
@@ -121,17 +119,12 @@ func (q *request) replyPage(root, element string, l listing, head func(*document
 		return err
 	}
 	if key, found := p.notText(); found && q.query.Get("encoding-type") == "" {
-		return invalidArgument("The name %.100q is not in UTF-8. List it with encoding-type=url.", key)
+		return errNotText(key)
 	}
 	defer q.claim.WatchStall(q.interruptWrite)()
 	return q.reply(root, func(d *document) {
 		d.Grow(256 * len(p.objects))
-		d.text("Name", q.bucketName)
-		head(d, p)
-		d.number("MaxKeys", int64(l.limit))
-		d.optional("Delimiter", l.encode(l.delimiter))
-		d.optional("EncodingType", q.query.Get("encoding-type"))
-		d.flag("IsTruncated", p.truncated)
+		q.writePageHead(d, l, p.truncated, func() { head(d, p) })
 		for _, o := range p.objects {
 			d.element(element, func() {
 				d.key("Key", l.encode(o.key))
@@ -144,6 +137,19 @@ func (q *request) replyPage(root, element string, l listing, head func(*document
 		}
 		writePrefixes(d, l, p.prefixes)
 	})
+}
+
+func errNotText(key string) error {
+	return invalidArgument("The name %.100q is not in UTF-8. List it with encoding-type=url.", key)
+}
+
+func (q *request) writePageHead(d *document, l listing, truncated bool, markers func()) {
+	d.text("Name", q.bucketName)
+	markers()
+	d.number("MaxKeys", int64(l.limit))
+	d.optional("Delimiter", l.encode(l.delimiter))
+	d.optional("EncodingType", q.query.Get("encoding-type"))
+	d.flag("IsTruncated", truncated)
 }
 
 func writePrefixes(d *document, l listing, prefixes []string) {
@@ -200,26 +206,5 @@ func (q *request) listObjectsV2() error {
 		if owners {
 			d.user("Owner", q.bucket.Owner)
 		}
-	})
-}
-
-// listVersions answers as for a bucket that never had versioning. Tools that empty a bucket list it this way.
-func (q *request) listVersions() error {
-	l, err := q.parseListing("key-marker", "max-keys")
-	if err != nil {
-		return err
-	}
-	return q.replyPage("ListVersionsResult", "Version", l, func(d *document, p page) {
-		d.text("Prefix", l.encode(l.prefix))
-		d.text("KeyMarker", l.encode(l.after))
-		d.text("VersionIdMarker", q.query.Get("version-id-marker"))
-		if p.truncated {
-			d.key("NextKeyMarker", l.encode(p.last))
-			d.text("NextVersionIdMarker", nullVersion)
-		}
-	}, func(d *document) {
-		d.text("VersionId", nullVersion)
-		d.flag("IsLatest", true)
-		d.user("Owner", q.bucket.Owner)
 	})
 }

@@ -68,7 +68,7 @@ func (q *request) authorizeWithACLs() error {
 }
 
 func (q *request) getObjectACL() error {
-	o, err := q.store.findKey(q.objectKey)
+	o, err := q.findObject()
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-
-	"github.com/atollstore/atoll/internal/api"
 )
 
 // scope is what an operation acts on, and so what a key must cover.
@@ -32,6 +30,11 @@ type operation struct {
 }
 
 func (op *operation) readsObject() bool { return op.name == "GetObject" || op.name == "HeadObject" }
+
+// storesObject reports whether an operation's headers describe a new object.
+func (op *operation) storesObject() bool {
+	return op.name == "PutObject" || op.name == "PostObject" || op.name == "CopyObject" || op.name == "CreateMultipartUpload"
+}
 
 // route selects an operation: by the method, the kind of address, and the subresource or header.
 type route struct {
@@ -103,8 +106,23 @@ func operationFor(r route) *operation {
 		return public(onRecord("HeadBucket", presentScope, (*request).headBucket))
 	case route{get, false, "location"}:
 		return public(onRecord("GetBucketLocation", presentScope, emptyReply("LocationConstraint")))
-	case route{get, false, "versioning"}: // Clients ask before they delete. The answer says that it was never on.
-		return onRecord("GetBucketVersioning", presentScope, emptyReply("VersioningConfiguration"))
+
+	case route{get, false, "versioning"}: // Clients ask before they delete.
+		return onFiles("GetBucketVersioning", presentScope, (*request).getVersioning)
+	case route{put, false, "versioning"}:
+		return onFiles("PutBucketVersioning", rulesScope, (*request).putVersioning)
+	case route{get, false, "object-lock"}: // Backup programs ask with keys that are limited to a prefix.
+		return onFiles("GetObjectLockConfiguration", presentScope, (*request).getLockConfiguration)
+	case route{put, false, "object-lock"}:
+		return onFiles("PutObjectLockConfiguration", rulesScope, (*request).putLockConfiguration)
+	case route{get, true, "retention"}:
+		return onFiles("GetObjectRetention", objectScope, (*request).getRetention)
+	case route{put, true, "retention"}:
+		return onFiles("PutObjectRetention", objectScope, (*request).putRetention)
+	case route{get, true, "legal-hold"}:
+		return onFiles("GetObjectLegalHold", objectScope, (*request).getLegalHold)
+	case route{put, true, "legal-hold"}:
+		return onFiles("PutObjectLegalHold", objectScope, (*request).putLegalHold)
 
 	case route{get, true, "acl"}:
 		return onFiles("GetObjectAcl", objectScope, (*request).getObjectACL)
@@ -154,7 +172,7 @@ func operationFor(r route) *operation {
 }
 
 // findOperation returns what the request asks for. A parameter that it does not know is taken for a subresource,
-// since PUT ?retention must not overwrite the object (OB5). Only a read ignores those that have a value, as in ?v=2.
+// since PUT ?restore must not overwrite the object (OB5). Only a read ignores those that have a value, as in ?v=2.
 func (q *request) findOperation() (*operation, error) {
 	method := q.r.Method
 	var subs []string
@@ -196,7 +214,7 @@ func (q *request) findOperation() (*operation, error) {
 func isSubresource(name string) bool {
 	switch name {
 	case "acl", "attributes", "cors", "delete", "lifecycle", "location", "ownershipControls", "partNumber", "policy", "policyStatus",
-		"publicAccessBlock", "tagging", "uploadId", "uploads", "versioning", "versions":
+		"publicAccessBlock", "tagging", "uploadId", "uploads", "versioning", "versions", "object-lock", "retention", "legal-hold":
 		return true
 	}
 	return false
@@ -227,8 +245,10 @@ func hasPrefixFold(s, prefix string) bool {
 
 // refuseUnimplemented refuses a request that asks for a promise which Atoll would not keep (OB5).
 func (q *request) refuseUnimplemented() error {
-	if q.query.Has("versionId") && q.query.Get("versionId") != nullVersion {
-		return notImplemented("versions of objects; a version of the file system is the bucket NAME%sVERSION", api.BucketVersionSeparator)
+	if id := q.query.Get("versionId"); q.query.Has("versionId") && id != nullVersion {
+		if id == "" || q.op.scope != objectScope || q.op.storesObject() || q.query.Has("uploadId") { // An empty ID must not delete the object.
+			return invalidArgument("versionId is empty, or does not apply to this operation.")
+		}
 	}
 	for name, values := range q.header {
 		if feature, ok := strings.CutPrefix(name, "X-Amz-"); ok && !q.op.implements(strings.ToLower(feature), values[0]) {
@@ -246,7 +266,11 @@ func (op *operation) implements(feature, value string) bool {
 	case "storage-class":
 		return value == "" || value == "STANDARD"
 	case "bucket-object-lock-enabled":
-		return strings.EqualFold(value, "false")
+		return strings.EqualFold(value, "false") || strings.EqualFold(value, "true") && op.name == "CreateBucket"
+	case "object-lock-mode", "object-lock-retain-until-date", "object-lock-legal-hold":
+		return value == "" || op.storesObject()
+	case "server-side-encryption":
+		return value == "" || value == encryptionAES && op.opens && op.scope == objectScope
 	case "object-ownership":
 		return value == "BucketOwnerEnforced"
 	case "checksum-mode", "checksum-type", "checksum-algorithm":

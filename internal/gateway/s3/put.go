@@ -95,14 +95,18 @@ func (q *request) describeStored(o object) {
 
 // storePayload makes content the object with the request's key.
 func (q *request) storePayload(content *payload, l label) (object, error) {
-	return q.storeObject(l, func(ino uint64) (digests, error) {
+	lock, err := q.requestedLock()
+	if err != nil {
+		return object{}, err
+	}
+	return q.storeObject(l, lock, func(ino uint64) (digests, error) {
 		err := q.receive(content, ino)
 		return digests{etag: content.etag(), checksum: content.checksum}, err
 	})
 }
 
 // storeObject has write fill a new file, and makes that the object with the request's key. For a directory, write gets 0.
-func (q *request) storeObject(l label, write func(ino uint64) (digests, error)) (object, error) {
+func (q *request) storeObject(l label, lock fs.ObjectLock, write func(ino uint64) (digests, error)) (object, error) {
 	p, err := parseNewKey(q.objectKey)
 	if err != nil {
 		return object{}, err
@@ -118,10 +122,20 @@ func (q *request) storeObject(l label, write func(ino uint64) (digests, error)) 
 		return object{}, err
 	}
 	q.committed = true
-	if p.isDir {
-		return q.store.putDir(p, l, q.condition())
+	if !q.store.versioned() {
+		var o object
+		if p.isDir {
+			o, err = q.store.putDir(p, l, q.condition())
+		} else {
+			o, err = q.store.publish(q.ctx, ino, p, l, q.condition())
+		}
+		if !q.store.overtaken(err) {
+			return o, err
+		}
 	}
-	return q.store.publish(q.ctx, ino, p, l, q.condition())
+	o, err := q.store.putVersion(q.ctx, ino, p, l, q.withDefault(lock), q.condition())
+	q.announceVersion(o)
+	return o, err
 }
 
 // receive writes and verifies content, and confirms that the key is still valid.

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/hex"
@@ -35,6 +36,8 @@ type object struct {
 func newObject(o fs.Object) (object, error) {
 	l, err := decodeLabel(o.Label)
 	switch {
+	case o.IsDir() && o.Sequence != 0 && l.stamp != 0: // The version may be older than its directory.
+		o.Size, o.Mtime, l.etag = 0, int64(l.stamp), emptyMD5
 	case o.IsDir():
 		o.Size, o.Mtime, l.etag = 0, max(o.Btime, int64(l.stamp)), emptyMD5
 	case l.etag == "" || l.stamp != o.Stamp: // Something other than S3 has written the file (OB3).
@@ -61,13 +64,6 @@ func (o object) modified() time.Time { return unixTime(o.Mtime) }
 // unixTime returns a file's time in whole seconds, which is all that HTTP's headers can carry.
 func unixTime(nanoseconds int64) time.Time { return time.Unix(0, nanoseconds).Truncate(time.Second) }
 
-// isKey reports whether an inode is an object. A directory is one if it was put as a key, or if
-// someone made it on purpose and it would otherwise not show.
-func isKey(o *fs.Object) bool {
-	dirShows := o.Label != "" || !o.Implicit && o.Entries == 0
-	return o.IsRegular() || o.IsDir() && dirShows
-}
-
 // isReserved reports whether a name in the root is out of S3's reach.
 func isReserved(name string) bool {
 	return name == uploadsDir || name == fs.TrashDir || name == ".versions"
@@ -86,6 +82,13 @@ type path struct {
 
 func (p path) parents() []string { return p.names[:len(p.names)-1] }
 func (p path) name() string      { return p.names[len(p.names)-1] }
+
+func (p path) key() string {
+	if p.isDir {
+		return strings.Join(p.names, "/") + "/"
+	}
+	return strings.Join(p.names, "/")
+}
 
 // dirs returns the names that are directories.
 func (p path) dirs() []string {
@@ -159,7 +162,7 @@ func (s store) find(p path) (object, error) {
 		return object{}, err
 	}
 	o, err := newObject(found)
-	if err == nil && (!isKey(&found) || found.IsDir() != p.isDir) {
+	if err == nil && (!found.IsKey() || found.IsDir() != p.isDir) {
 		err = errNoSuchKey
 	}
 	if err != nil {
@@ -336,17 +339,21 @@ func (s store) publish(ctx context.Context, ino uint64, p path, l label, c condi
 	err = s.inDirs(p.parents(), func(dir uint64) (err error) {
 		allow := func(old *fs.Object) error { return c.allowWrite(p, old) }
 		o, err = s.Publish(ctx, ino, text, fs.Target{Dir: dir, Name: p.name(), Allow: allow, Parts: s.partsDir(l.upload)})
-		if !errors.Is(err, fs.ErrIsDir) {
-			return err
+		if errors.Is(err, fs.ErrIsDir) {
+			return s.freeName(dir, p)
 		}
-		if err = s.pruneTree(dir, p.name()); errors.Is(err, fs.ErrNotEmpty) {
-			return keyConflict(p.names, "a directory")
-		} else if err != nil {
-			return err
-		}
-		return fs.ErrStale // The name is free now.
+		return err
 	})
 	return s.synced(o, err)
+}
+
+// freeName prunes the directory that has a file's name. It returns fs.ErrStale, for inDirs, if the name is free now.
+func (s store) freeName(dir uint64, p path) error {
+	err := s.pruneTree(dir, p.name())
+	if errors.Is(err, fs.ErrNotEmpty) {
+		return keyConflict(p.names, "a directory")
+	}
+	return cmp.Or(err, fs.ErrStale)
 }
 
 // partsDir returns the directory of an upload, or 0 if it finds none.
@@ -364,12 +371,15 @@ func (s store) partsDir(id string) uint64 {
 // putDir durably makes a directory an object.
 func (s store) putDir(p path, l label, c condition) (object, error) {
 	var o fs.Object
-	l.stamp = uint64(time.Now().UnixNano()) // The directory may be much older than its key.
+	text := l.ofDir()
 	err := s.inDirs(p.names, func(dir uint64) error {
 		return s.Relabel(dir, true, func(old fs.Object) (string, error) {
 			o = old
-			o.Label = l.encode()
-			if !isKey(&old) {
+			o.Label = text
+			if old.Sequence != 0 { // Versioning was enabled meanwhile.
+				return "", fs.ErrPerm
+			}
+			if !old.IsKey() {
 				return o.Label, c.allowWrite(p, nil)
 			}
 			return o.Label, c.allowWrite(p, &old)
@@ -381,7 +391,7 @@ func (s store) putDir(p path, l label, c condition) (object, error) {
 // remove deletes an object if it exists and allow agrees, and prunes its directories. It does not sync.
 func (s store) remove(p path, allow func(object) error) error {
 	check := func(old *fs.Object) error {
-		if !isKey(old) || old.IsDir() != p.isDir {
+		if !old.IsKey() || old.IsDir() != p.isDir {
 			return errNoSuchKey
 		}
 		o, _ := newObject(*old) // An object with a damaged label can still be deleted.

@@ -77,7 +77,7 @@ func (q *request) replyTags(tags []pair) error {
 }
 
 func (q *request) getObjectTags() error {
-	o, err := q.store.findKey(q.objectKey)
+	o, err := q.findObject()
 	if err != nil {
 		return err
 	}
@@ -102,13 +102,13 @@ func (q *request) setObjectTags(tags []pair, status int) error {
 // relabel changes the label of the request's object, and answers with status. grows says that the label may grow.
 func (q *request) relabel(status int, grows bool, change func(*label)) error {
 	for range maxRaces {
-		o, err := q.store.findKey(q.objectKey)
+		o, err := q.findObject()
 		if err != nil {
 			return err
 		}
 		q.committed = true
 		err = q.store.Relabel(o.Ino, grows, func(now fs.Object) (string, error) {
-			if !isKey(&now) {
+			if !now.IsKey() || now.Sequence != o.Sequence { // A directory stands for one version after another.
 				return "", fs.ErrStale
 			}
 			l, err := decodeLabel(now.Label)

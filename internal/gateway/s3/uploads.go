@@ -89,7 +89,11 @@ func (q *request) createUpload() error {
 	if l.checksum, err = uploadChecksum(q.header); err != nil {
 		return err
 	}
-	l.upload = q.objectKey
+	lock, err := q.requestedLock()
+	if err != nil {
+		return err
+	}
+	l.upload, l.headers = q.objectKey, append(l.headers, lockHeaders(lock)...)
 	id := fmt.Sprintf("%016x%s", time.Now().UnixNano(), rand.Text())[:uploadIDLength]
 	if _, err := q.store.putDir(uploadPath(id), l, condition{}); err != nil { // A retry at worst leaves an empty upload to expire.
 		return err

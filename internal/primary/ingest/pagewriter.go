@@ -109,6 +109,11 @@ func WritePages(ctx context.Context, media *mediaset.Set, rec catalog.Medium, l 
 
 func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
 	o := w.o
+	if w.layout.Kind == catalog.KindFS && w.layout.Level >= catalog.LevelObjectVersions && !settings.HasVersionedPages(o.Medium().Info()) {
+		if err := o.Medium().Update(ctx, settings.NoteVersionedPages); err != nil {
+			return err
+		}
+	}
 	if w.layout.Kind == catalog.KindFS && w.layout.Level >= catalog.LevelS3 && !settings.HasBucketPages(o.Medium().Info()) {
 		if err := o.Medium().Update(ctx, settings.NoteBucketPages); err != nil {
 			return err

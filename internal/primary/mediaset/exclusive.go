@@ -124,6 +124,9 @@ func errImporting(rec catalog.Medium) error {
 
 // prepare evicts the clients and records how to recover from a crash.
 func (x *Exclusive) prepare(ctx context.Context) error {
+	if err := x.o.RefuseObjectLock(ctx); err != nil {
+		return err
+	}
 	if x.opts.Check != nil {
 		if err := x.opts.Check(ctx); err != nil {
 			return err
@@ -133,7 +136,12 @@ func (x *Exclusive) prepare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
 	defer cancel()
 	x.evicted = true
-	return x.o.restartEngine(ctx, restart{by: x, stayClosed: !x.opts.Engine, meanwhile: x.writeNote})
+	return x.o.restartEngine(ctx, restart{by: x, stayClosed: !x.opts.Engine, meanwhile: func(ctx context.Context) error {
+		if err := x.o.RefuseObjectLock(ctx); err != nil { // A client may have enabled it before it was evicted.
+			return err
+		}
+		return x.writeNote(ctx)
+	}})
 }
 
 // brief reports whether x, which may be nil, is about to end: it sets the import lock, or has just

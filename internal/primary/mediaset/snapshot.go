@@ -55,6 +55,9 @@ func (o *Handle) Restore(ctx context.Context, number uint64) error {
 func (o *Handle) RestoreSaved(ctx context.Context, number, saved uint64) error {
 	i := &o.slot
 	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error {
+		if err := o.RefuseObjectLock(ctx); err != nil {
+			return err
+		}
 		if i.reopen == nil {
 			return o.volume.Restore(ctx, number)
 		}

@@ -123,7 +123,7 @@ func (c *comparer) moveToTrash(ctx context.Context, st *catalog.State, m catalog
 			}
 		}
 	}
-	_, err := c.w.cat.TrashMedium(ctx, m, catalog.Trash{Expires: st.Restored.At.Add(trashAfterRestore), Source: trashSource})
+	_, err := c.w.cat.TrashMedium(ctx, m.WithoutObjectLock(), catalog.Trash{Expires: st.Restored.At.Add(trashAfterRestore), Source: trashSource})
 	if errors.Is(err, atoll.ErrBusy) { // A running server has it open. One medium must not keep the others closed.
 		return nil
 	}

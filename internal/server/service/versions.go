@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -509,7 +510,7 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 		if err != nil {
 			return err
 		}
-		if err := checkRestoreSpec(rec, spec, v); err != nil {
+		if err := cmp.Or(checkRestoreSpec(rec, spec, v), o.RefuseObjectLock(ctx)); err != nil {
 			return err
 		}
 		if err := b.checkVersionOpens(ctx, rec, v); err != nil {

@@ -84,7 +84,7 @@ func isBucket(m catalog.Medium) bool {
 }
 
 func bucketOf(m catalog.Medium) gateway.Bucket {
-	return gateway.Bucket{Name: m.Name, ID: m.ID, Owner: cmp.Or(m.Owner, catalog.Root), Created: m.Created}
+	return gateway.Bucket{Name: m.Name, ID: m.ID, Owner: cmp.Or(m.Owner, catalog.Root), Created: m.Created, Encrypted: m.Key != nil && !m.Plaintext}
 }
 
 func rulesOf(m catalog.Medium) (*gateway.Rules, error) {
@@ -180,6 +180,11 @@ func (b backend) tryConfigure(ctx context.Context, bucket gateway.Bucket, change
 	return rules, b.saveRules(ctx, m, strings.TrimPrefix(string(text), "{}"))
 }
 
+// note records what a request has done to a bucket.
+func (f *Frontend) note(ctx context.Context, bucket, text string) {
+	f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: bucket, MediumKind: catalog.KindFS})
+}
+
 // saveRules replaces a bucket's rules, and records what that changes.
 func (b backend) saveRules(ctx context.Context, m catalog.Medium, text string) error {
 	before, err := rulesOf(m)
@@ -196,7 +201,7 @@ func (b backend) saveRules(ctx context.Context, m catalog.Medium, text string) e
 		return err
 	}
 	for _, change := range after.ChangesSince(before) {
-		b.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: change, Object: m.Name, MediumKind: m.Kind})
+		b.note(ctx, m.Name, change)
 	}
 	root := b.env.Control.As(auth.Principal{Name: catalog.Root, Admin: true})
 	if _, err := root.LogRecord(ctx, &atollv1.LogRecordRequest{Name: m.Name}); err != nil {

@@ -163,11 +163,13 @@ func (c *cluster) public(t *testing.T, b client) {
 
 func (c *cluster) unimplemented(t *testing.T, b client) {
 	b.want(200, "PUT", "k", "kept")
-	for _, target := range []string{"k?retention", "k?legal-hold", "k?future=1", "k?versionId=3", "k?partNumber=1", "?versioning", "?object-lock"} {
+	for _, target := range []string{"k?restore", "k?future=1", "k?partNumber=1", "?replication", "?encryption"} {
 		b.want("NotImplemented", "PUT", target, "x")
 		b.want("NotImplemented", "DELETE", target, "")
 	}
-	for _, header := range []string{"X-Amz-Object-Lock-Mode", "X-Amz-Server-Side-Encryption", "X-Amz-Acl", "X-Amz-Write-Offset-Bytes", "X-Amz-Checksum-Future"} {
+	b.want("InvalidArgument", "PUT", "k?versionId=3", "x")
+	wantNote(t, b.want("InvalidRequest", "PUT", "k", "x", "X-Amz-Server-Side-Encryption", "AES256").body, "atoll encryption encrypt")
+	for _, header := range []string{"X-Amz-Object-Lock-Future", "X-Amz-Server-Side-Encryption", "X-Amz-Acl", "X-Amz-Write-Offset-Bytes", "X-Amz-Checksum-Future"} {
 		b.want("NotImplemented", "PUT", "k", "x", header, "4")
 	}
 	b.want("NotImplemented", "GET", "k?torrent", "")
@@ -296,5 +298,9 @@ func testWrappedSecrets(t *testing.T) {
 	if stored() == before {
 		t.Error("the former cluster key still wraps the secret")
 	}
-	c.bucket(t, "encrypted").want(200, "PUT", "k", "x")
+	const header = "X-Amz-Server-Side-Encryption"
+	b := c.bucket(t, "encrypted")
+	wantEqual(t, "the upload's encryption", b.want(200, "PUT", "k", "x", header, "AES256").header.Get(header), "AES256")
+	wantEqual(t, "the object's encryption", b.wantContent("k", "x").header.Get(header), "AES256")
+	b.want("NotImplemented", "PUT", "k", "x", header, "aws:kms")
 }

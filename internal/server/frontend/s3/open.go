@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -70,10 +71,25 @@ func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Buck
 	if p.local.Open != nil && origin != "" {
 		visit.Locator = p.local.Open.Locate
 	}
+	if open := p.local.Open; open != nil {
+		visit.AllowVersions = func(ctx context.Context) error { return allowVersions(ctx, open) }
+	}
 	visit.Delete = func(ctx context.Context, check func() error) error {
 		return b.delete(ctx, who, bucket, p.local.Open, visit, check)
 	}
 	return visit, nil
+}
+
+// allowVersions notes in a bucket's record that its pages may have format 4, for its copies and mirrors to state.
+func allowVersions(ctx context.Context, open *mediaset.Handle) error {
+	if settings.HasVersionedPages(open.Medium().Info()) {
+		return nil
+	}
+	if err := open.Medium().Update(ctx, settings.NoteVersionedPages); err != nil {
+		return err
+	}
+	open.Medium().NoteRecord(ctx)
+	return nil
 }
 
 // openPlace asks the router for a bucket.

@@ -81,6 +81,11 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		CheckACLLevel: func() error {
 			return env.Catalog.State().RequireLevel(catalog.LevelACLs, "a bucket's ACL or public access block", atoll.ErrUnsupported)
 		},
+		CheckVersionLevel: func() error {
+			return env.Catalog.State().RequireLevel(catalog.LevelObjectVersions, "object versioning", atoll.ErrUnsupported)
+		},
+		LongestLock: func() time.Duration { return env.Catalog.State().Overrides.MaxLock },
+		Clock:       env.Catalog.Clock(), Note: f.note,
 	})
 	var public *listen.Listener
 	if env.Gateway && f.cfg.Addr != "" && f.cfg.Addr != "none" {
