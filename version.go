@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
@@ -26,6 +28,8 @@ type Version struct {
 	Protected  bool     // cannot be removed
 	Children   []string // names of clones
 	Properties map[string]string
+
+	LockedUntil time.Time // It is zero unless a lock holds. Protected is true meanwhile.
 }
 
 // String returns NAME@VERSION, with the version's own name if it has one.
@@ -40,10 +44,14 @@ func version(v *atollv1.Version, volume string) Version {
 	if v.Medium != "" {
 		volume = v.Medium
 	}
+	var lockedUntil time.Time
+	if v.LockedUntil != nil {
+		lockedUntil = v.LockedUntil.AsTime()
+	}
 	return Version{
 		Volume: volume, Number: v.Number, Name: v.Name, Memo: v.Memo, Time: v.Time.AsTime(), Parent: v.Parent,
 		Size: v.SizeBytes, Used: v.UsedBytes, Unique: v.UniqueBytes, Last: v.Last, Release: v.Release,
-		Protected: v.Protected, Children: v.Children, Properties: v.Properties,
+		Protected: v.Protected, Children: v.Children, Properties: v.Properties, LockedUntil: lockedUntil,
 	}
 }
 
@@ -111,6 +119,19 @@ func (c *Client) Release(ctx context.Context, name string) (Version, error) {
 	}
 	volume, _, _ := strings.Cut(name, "@")
 	return version(resp, volume), nil
+}
+
+// LockVersion keeps a version, given as NAME@VERSION, from being deleted before a time. Nobody can shorten or
+// lift the lock. It returns ErrBusy if the version is already locked for longer.
+func (c *Client) LockVersion(ctx context.Context, name string, until time.Time) (Version, error) {
+	resp, err := c.api.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, LockUntil: timestamppb.New(until)})
+	if err != nil {
+		return Version{}, err
+	}
+	if resp.LockedUntil == nil && time.Now().Before(until) {
+		return Version{}, fmt.Errorf("lock %q: the server is older than 0.5.0: %w", name, ErrUnsupported)
+	}
+	return version(resp, ""), nil
 }
 
 // Restore takes the working state of a volume back to a version, given as

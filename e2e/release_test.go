@@ -119,6 +119,11 @@ func testReleasedData(t *testing.T, commit string) {
 	s.start()
 	s.verify("after a crash of this program")
 
+	if level < catalog.LevelLockedVersions { // The release would not respect a lock.
+		if r := s.try("protect", "disk@last", "--until", "1d"); !strings.Contains(r.err, "needs format level") {
+			t.Errorf("a lock before the upgrade is finalized: exit code %d: %s", r.code, r.err)
+		}
+	}
 	s.change(3)
 	s.kill()
 	s.program = released

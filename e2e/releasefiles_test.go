@@ -102,6 +102,11 @@ func (s *stored) verifyAccess(index archiveIndex) {
 			}
 		}
 	}
+	if index.Locked != "" {
+		if r := s.try("rm", index.Locked); !strings.Contains(r.err, "is locked") {
+			s.t.Errorf("deleting %s: exit code %d: %s", index.Locked, r.code, r.err)
+		}
+	}
 	if index.Granted != "" {
 		env := environ(s.dir, "ATOLL_PASSWORD="+alicePassword)
 		if r := command(s.t, env, "", s.program, "volume", "info", index.Granted, "--user", "alice", "--server", s.api()); r.code != 0 {

@@ -30,6 +30,7 @@ type archiveIndex struct {
 	Buckets   *bucketContents
 	Encrypted []string                // These media are encrypted with the key in clusterKeyFile.
 	Granted   string                  // Alice may read this volume of root.
+	Locked    string                  // This version is locked.
 	Remotes   map[string]storedRemote // The key is the remote's name.
 }
 
@@ -72,6 +73,12 @@ func recordRelease(t *testing.T, commit string) {
 	if level >= catalog.LevelGrants {
 		index.Granted = "disk-clone"
 		s.atoll("grant", index.Granted, "alice", "read")
+	}
+	if level >= catalog.LevelLockedVersions {
+		index.Locked = "locked@gold"
+		s.create("locked", "1M")
+		s.atoll("snapshot", index.Locked)
+		s.atoll("protect", index.Locked, "--until", "99y")
 	}
 	if level >= catalog.LevelEncryption {
 		index.Encrypted, roots = s.fillEncrypted(), append(roots, clusterKeyFile)

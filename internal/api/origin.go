@@ -6,7 +6,7 @@ import (
 	"net/url"
 )
 
-// Origin is the client that a request first came from. Events record it, and it grants nothing.
+// Origin is the client that a request first came from. Events record it, and the calls that endanger locks ask for LocalAddress.
 type Origin struct {
 	User    string
 	Address string // Address is HOST:PORT, or LocalAddress.

@@ -305,6 +305,8 @@ func testUnclaimedSegments(t *testing.T) {
 		recode(t, s, name)
 		ids[name] = clienttest.MediumID(t, s, name).String()
 	}
+	clienttest.CreateVersion(t, client(t, s), "gold", "junk")
+	ok(s.control.UpdateVersion(ctx, lockRequest("junk@gold", time.Hour)))
 	lists := rosters(t, s, 7)
 	mustStop(t, s)
 	removeFiles(t, lists)
@@ -333,7 +335,9 @@ func testUnclaimedSegments(t *testing.T) {
 	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "renamed"}))
 	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["coded"]}))
 	clienttest.WantError(t, clienttest.ErrorOf(s.control.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: ids["coded"]})), atoll.ErrConflict)
-	ok(s.control.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: ids["junk"]}))
+	discard := &atollv1.DiscardSegmentsRequest{Id: ids["junk"]} // Only its log knows of the lock.
+	clienttest.WantError(t, clienttest.ErrorOf(remoteAdmin(t, s).Cluster.DiscardSegments(ctx, discard)), atoll.ErrDenied)
+	ok(client(t, s).Cluster.DiscardSegments(ctx, discard))
 	clienttest.WantError(t, clienttest.ErrorOf(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["junk"]})), atoll.ErrNotExist)
 	for _, name := range []string{"renamed", "coded"} {
 		wantFilled(t, s, name, 1)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -128,6 +130,9 @@ type Usage struct {
 	Number      uint64 `json:"snapshotId,omitempty"`
 	Provisioned int64  `json:"provisionedBytes"`
 	Used        int64  `json:"usedBytes"` // changed since the version before
+
+	Locked      int64     `json:"lockedBytes,omitempty"` // Its lock holds at most so much more than earlier versions' locks.
+	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 }
 
 func (a *App) volumeUsage(k kind) *cobra.Command {
@@ -136,7 +141,8 @@ func (a *App) volumeUsage(k kind) *cobra.Command {
 		Aliases: []string{"disk-usage"},
 		Short:   "Show the space used by volumes and their versions",
 		Long: `Show the space used by volumes and their versions. Each version, and the current
-state, counts the data that changed since the previous version.`,
+state, counts the data that changed since the previous version. LOCKED is what
+a version's lock holds beyond the locks of earlier versions.`,
 		Example: "  atoll volume du\n  atoll volume du disk1",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -207,7 +213,7 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 		}
 	}
 	var out []Usage
-	before := ""
+	before, sinceLock := "", int64(0)
 	for _, v := range r.Versions {
 		number := strconv.FormatUint(v.Number, 10)
 		if only == nil || only == v {
@@ -218,7 +224,14 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, Usage{vol.Name, vol.Id, versionName(v), v.Number, ExactSize(v.Properties, v.SizeBytes), used})
+			u := Usage{Name: vol.Name, ID: vol.Id, Snapshot: versionName(v), Number: v.Number, Provisioned: ExactSize(v.Properties, v.SizeBytes), Used: used}
+			if sinceLock += used; only != nil {
+				sinceLock = v.UsedBytes
+			}
+			if v.LockedUntil != nil {
+				u.Locked, u.LockedUntil, sinceLock = min(sinceLock, v.UsedBytes), v.LockedUntil.AsTime(), 0
+			}
+			out = append(out, u)
 		}
 		before = number
 	}
@@ -252,7 +265,7 @@ func (a *App) printUsage(all []Usage) error {
 		}
 		return nil
 	}
-	var provisioned, used int64
+	var provisioned, used, locked int64
 	rows := make([][]string, 0, len(all)+1)
 	for _, u := range all {
 		name := u.Name
@@ -261,13 +274,24 @@ func (a *App) printUsage(all []Usage) error {
 		} else {
 			provisioned += u.Provisioned
 		}
-		used += u.Used
-		rows = append(rows, []string{name, a.sizeIf(u.Provisioned), a.Size(u.Used)})
+		used, locked = used+u.Used, locked+u.Locked
+		row := []string{name, a.sizeIf(u.Provisioned), a.Size(u.Used), "-", "-"}
+		if !u.LockedUntil.IsZero() {
+			row[3], row[4] = a.Size(u.Locked), lockEnd(u.LockedUntil)
+		}
+		rows = append(rows, row)
 	}
 	if len(all) > 1 {
-		rows = append(rows, []string{"<TOTAL>", a.sizeIf(provisioned), a.Size(used)})
+		rows = append(rows, []string{"<TOTAL>", a.sizeIf(provisioned), a.Size(used), a.Size(locked), ""})
 	}
-	a.Table([]string{"NAME", ">PROVISIONED", ">USED"}, rows)
+	headers := []string{"NAME", ">PROVISIONED", ">USED", ">LOCKED", "UNTIL"}
+	if !slices.ContainsFunc(all, func(u Usage) bool { return !u.LockedUntil.IsZero() }) {
+		headers = headers[:3]
+	}
+	for i := range rows {
+		rows[i] = rows[i][:len(headers)]
+	}
+	a.Table(headers, rows)
 	return nil
 }
 

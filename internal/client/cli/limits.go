@@ -158,48 +158,6 @@ func ParseLimit(text string, bytes bool) (*atollv1.Limit, error) {
 	return l, nil
 }
 
-func (a *App) volumeSchedule() *cobra.Command {
-	return &cobra.Command{
-		Use:   "schedule NAME [SCHEDULE]",
-		Short: "Show or set a schedule for automatic versions",
-		Long: `Show or change the schedule on which versions of a volume are created and
-deleted. "hourly=24,daily=7" creates one every hour and one every day, and keeps
-24 and 7 of them. The periods are hourly, daily, weekly, monthly, yearly, or an
-interval such as every=15m:8. "none" removes the schedule and keeps the existing
-versions.`,
-		Example: "  atoll volume schedule disk1 hourly=24,daily=7\n  atoll volume schedule disk1 none",
-		Args:    cobra.RangeArgs(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				name, r := volumeName(args[0]), &atollv1.SetScheduleResponse{}
-				if len(args) == 1 {
-					v, err := (&Image{C: c, Name: name}).Volume(ctx)
-					if err != nil {
-						return a.DidYouMean(ctx, c, name, err)
-					}
-					r.Schedule = v.Schedule
-				} else {
-					text := args[1]
-					if text == "none" {
-						text = ""
-					}
-					resp, err := c.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: text})
-					if err != nil {
-						return a.DidYouMean(ctx, c, name, err)
-					}
-					r = resp
-				}
-				return a.Show(r, func() {
-					if r.Schedule == "" {
-						r.Schedule = "none"
-					}
-					fmt.Fprintf(a.Out, "%s: %s\n", name, r.Schedule)
-				})
-			})
-		},
-	}
-}
-
 // volumeMeta is "atoll volume meta", rbd's image-meta.
 func (a *App) volumeMeta() *cobra.Command {
 	cmd := &cobra.Command{Use: "meta", Aliases: []string{"image-meta"}, Short: "Manage a volume's key-value metadata, like rbd image-meta"}

@@ -90,6 +90,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		a.Wrapped("remote     ", remoteLine(r))
 	}
 	a.printUnprotected("           ", s.Unprotected)
+	if s.LockedMedia > 0 {
+		fmt.Fprintf(a.Out, "locked     up to %s in %s\n", a.Size(s.LockedBytes), plural(int(s.LockedMedia), "medium", "media"))
+	}
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
 	}

@@ -58,6 +58,7 @@ func (a *App) verbs(k kind) []verb {
 		if k == kindAny || k == kindFS {
 			a.withPaths(k, v.cmd)
 		}
+		a.addAt(k, v.cmd)
 		if k == kindFS || k == kindDB {
 			hideDeviceFlags(v.cmd)
 		}

@@ -128,7 +128,8 @@ func (a *App) volumeVersions() *cobra.Command {
 		Short: "List the versions of a volume",
 		Long: `List the versions of a volume, oldest first. USED is the data that a version
 references. With --unique, UNIQUE is the data that only this version references,
-which is the space that deleting it would free.`,
+which is the space that deleting it would free. On a terminal, a long run of
+frequent scheduled versions shows as its first and its last.`,
 		Example: "  atoll volume versions disk1 --unique",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -151,16 +152,16 @@ which is the space that deleting it would free.`,
 				if !all {
 					r.Versions = visible(r.Versions)
 				}
-				return client.ShowList(&a.App, r, r.Versions, func() { a.printVersions(s.Name, r, unique) })
+				return client.ShowList(&a.App, r, r.Versions, func() { a.printVersions(s.Name, r, unique, !all && !unique && client.IsTerminal(a.Out)) })
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "include internal versions and those being deleted")
+	cmd.Flags().BoolVar(&all, "all", false, "fold nothing, and include internal versions and those being deleted")
 	cmd.Flags().BoolVar(&unique, "unique", false, "compute the space unique to each version (slower)")
 	return cmd
 }
 
-func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique bool) {
+func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique, fold bool) {
 	if len(r.Versions) == 0 {
 		a.Hint("no versions yet; take one with: atoll snapshot %s", name)
 		return
@@ -181,6 +182,9 @@ func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique
 		rows = append(rows, append(row, notes(v, r.CurParent, r.Last, before)))
 		before = v.Number
 	}
+	if fold {
+		rows = foldDense(r, rows)
+	}
 	a.clippedTable(append(headers, "NOTES"), rows)
 }
 
@@ -194,7 +198,8 @@ func notes(v *atollv1.Version, curParent, last, before uint64) string {
 	}
 	add(v.Last, "last")
 	add(v.Release, "release")
-	add(v.Protected, "protected")
+	add(v.Protected && v.LockedUntil == nil, "protected")
+	add(v.LockedUntil != nil, lockText(v.LockedUntil))
 	add(v.Deleting, "deleting")
 	add(v.Internal, "internal")
 	add(v.Number == curParent && curParent != last, "base of cur")
@@ -380,6 +385,9 @@ func (a *App) snapProtect(yes bool) *cobra.Command {
 			}
 			return a.updateVersion(cmd, &atollv1.UpdateVersionRequest{Name: s.String(), Protected: &yes})
 		},
+	}
+	if yes {
+		a.addUntil(cmd, &snap)
 	}
 	snap.add(cmd)
 	return cmd

@@ -191,7 +191,8 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.lineIf("description", v.Description)
 	a.lineIf("versions", versionsLine(v))
 	a.lineIf("parent", v.Parent)
-	a.lineIf("schedule", v.Schedule)
+	a.lineIf("schedule", scheduleText(scheduleOf(v)))
+	a.lineIf("locked", strings.TrimPrefix(lockText(v.LockedUntil), "locked "))
 	a.lineIf("mirror", mirrorText(v))
 	for _, c := range v.RemoteCopies {
 		a.line("copy", "%s", copyLine(c))

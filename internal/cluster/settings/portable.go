@@ -27,6 +27,9 @@ type Portable struct {
 
 	Volatile  bool `json:"volatile,omitempty"` // Cache is then "writeback", since older releases refuse other modes.
 	Exclusive bool `json:"exclusive,omitempty"`
+
+	ScheduleLockSeconds float64 `json:"scheduleLockSeconds,omitempty"`
+	SkipUnchanged       bool    `json:"skipUnchanged,omitempty"`
 }
 
 // Limit is a qos.Limit in Portable.
@@ -43,6 +46,7 @@ func Export(m catalog.Medium) Portable {
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
 		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas, Exclusive: s.Exclusive,
 		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
+		ScheduleLockSeconds: s.ScheduleLock.Seconds(), SkipUnchanged: s.SkipUnchanged,
 	}
 	if s.Cache == Volatile {
 		p.Cache, p.Volatile = string(Writeback), true
@@ -63,6 +67,7 @@ func Export(m catalog.Medium) Portable {
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas, Exclusive: p.Exclusive}
 	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
+	s.ScheduleLock, s.SkipUnchanged = time.Duration(p.ScheduleLockSeconds*float64(time.Second)), p.SkipUnchanged
 	if p.Volatile {
 		s.Cache = Volatile
 	}
@@ -81,5 +86,6 @@ func (p Portable) Settings() Settings {
 func (p Portable) ForMirror() Portable {
 	p.Redundancy, p.Quota, p.Schedule, p.Limits = "", 0, "", nil
 	p.Class, p.ColdClass, p.ColdSeconds = "", "", 0
+	p.ScheduleLockSeconds, p.SkipUnchanged = 0, false
 	return p
 }

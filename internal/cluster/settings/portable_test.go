@@ -12,7 +12,7 @@ import (
 
 // A copy carries every setting, and a mirror every one that is not excused here.
 func TestEverySettingIsPortable(t *testing.T) {
-	notMirrored := []string{"redundancy", "classes", "atoll.limits", "atoll.quota", "atoll.schedule"}
+	notMirrored := []string{"redundancy", "classes", "atoll.limits", "atoll.quota", "atoll.schedule", "atoll.schedule-lock", "atoll.skip-unchanged"}
 	for key, x := range samples() {
 		kind := cmp.Or(x.only, catalog.KindVolume)
 		var p Portable

@@ -17,7 +17,7 @@ import (
 // each of which wants a version at the beginning of every period (UTC; weeks
 // begin on Monday) and keeps the given number of those it asked for. A version
 // that several rules want is made once, and goes when no rule keeps it. Versions
-// that are protected, and those that users made, are never touched.
+// that are protected or locked, and those that users made, are never touched.
 
 // Rule is one rule of a schedule.
 type Rule struct {

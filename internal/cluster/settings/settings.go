@@ -24,6 +24,9 @@ type Settings struct {
 	Quota       int64  // Quota is in bytes, and 0 means no quota.
 	Schedule    string // Schedule has the syntax of ParseSchedule.
 
+	ScheduleLock  time.Duration // The schedule locks each version for so long.
+	SkipUnchanged bool          // The schedule takes no version while the last one is current.
+
 	Bucket string // Bucket is api.BucketOn for a file system that is served over S3.
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
@@ -96,6 +99,13 @@ func declarations() []declaration {
 		declare(rules{key: reserved + "schedule", mutable: anytime}, value[string]{
 			field: func(s *Settings) *string { return &s.Schedule }, codec: text[string](),
 			check: func(s string) error { _, err := ParseSchedule(s); return err },
+		}),
+		// The caller checks the format level and the cluster's cap.
+		declare(rules{key: reserved + "schedule-lock", mutable: anytime}, value[time.Duration]{
+			field: func(s *Settings) *time.Duration { return &s.ScheduleLock }, codec: encoded(parseLength, time.Duration.String), check: checkLength,
+		}),
+		declare(rules{key: reserved + "skip-unchanged", mutable: anytime}, value[bool]{
+			field: func(s *Settings) *bool { return &s.SkipUnchanged }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
 		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty}, value[string]{
 			field: func(s *Settings) *string { return &s.Bucket }, codec: text[string](), check: checkBucket,
@@ -191,6 +201,18 @@ func formatBytes(n int64) string { return strconv.FormatInt(n, 10) }
 func checkQuota(n int64) error {
 	if n < 0 {
 		return fmt.Errorf("quota of %d bytes: want 0 or more: %w", n, atoll.ErrInvalid)
+	}
+	return nil
+}
+
+func parseLength(text string) time.Duration {
+	d, _ := time.ParseDuration(text)
+	return max(d, 0)
+}
+
+func checkLength(d time.Duration) error {
+	if d < 0 || d > catalog.MaxLock {
+		return fmt.Errorf("lock of %s: want 0 to 100 years: %w", d, atoll.ErrInvalid)
 	}
 	return nil
 }

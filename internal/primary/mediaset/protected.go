@@ -92,12 +92,14 @@ func (v *Set) manifestLost(ctx context.Context, head catalog.Head, failure error
 	return missesRemoved && controller.OnlyRemovedAreMissing(st)
 }
 
-// Purge deletes a medium in the trash permanently. It returns ErrNotExist if the medium is not there, and
-// the errors of RefuseProtected.
+// Purge deletes a medium in the trash permanently. It returns ErrNotExist if the medium is not there,
+// catalog.ErrLocked, and the errors of RefuseProtected.
 func (v *Set) Purge(ctx context.Context, id atoll.MediumID) (catalog.Medium, error) {
 	rec, err := v.cat.Medium(ctx, id)
 	if err == nil && rec.State == catalog.MediumTrashed { // An older server may have moved it there unchecked.
-		err = v.RefuseProtected(ctx, rec)
+		if err = v.cat.RefuseLocked(rec); err == nil { // The catalog would refuse too, but only after the manifest was read.
+			err = v.RefuseProtected(ctx, rec)
+		}
 	}
 	if err != nil {
 		return catalog.Medium{}, err

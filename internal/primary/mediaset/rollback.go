@@ -101,7 +101,9 @@ func tidyImports(ctx context.Context, o *Handle) error {
 	}
 	for _, v := range o.State().Versions {
 		old := v.Props[PropTemporary] != "" && o.set.cat.Clock().Read().Passed(v.Time, v.Time.Add(keepTemporary))
-		if (v.Props[PropImportBase] != "" || old) && v.Flags&medium.FlagDeleting == 0 {
+		// A client can give these properties to any version. A refusal to delete that would keep the medium from opening.
+		kept := v.Flags&medium.FlagProtected != 0 || v.Lock().Holds(o.set.cat.Clock().Read())
+		if (v.Props[PropImportBase] != "" || old) && v.Flags&medium.FlagDeleting == 0 && !kept {
 			if err := o.volume.DeleteVersion(ctx, v.Number); err != nil {
 				return fmt.Errorf("remove hidden version %d: %w", v.Number, err)
 			}

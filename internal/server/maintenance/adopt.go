@@ -150,7 +150,8 @@ func copyToMembers(ctx context.Context, nodes *stream.Nodes, set catalog.Copyset
 }
 
 // Discard deletes the unclaimed segments of a medium from all nodes, and returns their bytes. It may be repeated.
-func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID) (int64, error) {
+// If their log has the medium's record, allow gets that first and can refuse.
+func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID, allow func(catalog.Medium) error) (int64, error) {
 	copies, err := listUnclaimed(ctx, cat, nodes, id)
 	if err != nil {
 		return 0, err
@@ -161,6 +162,18 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 	}
 	if len(pins) > 0 {
 		return 0, fmt.Errorf("clones depend on it: %w", atoll.ErrBusy)
+	}
+	searching, cancel := progress.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	progress.From(ctx).Step("searching the log", progress.Records, 0)
+	f, err := medium.Find(searching, nodes, id, 0, copies)
+	if err != nil && !errors.Is(err, medium.ErrDamagedLog) {
+		return 0, err
+	}
+	if f.Record != nil {
+		if err := allow(*f.Record); err != nil {
+			return 0, err
+		}
 	}
 	progress.From(ctx).Step("deleting", progress.Replicas, int64(len(copies)))
 	for _, c := range copies {

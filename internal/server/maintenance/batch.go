@@ -86,6 +86,10 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 			errs = append(errs, err) // Another leader may be running the schedule.
 			continue
 		}
+		if current := w.stillCurrent(ctx, s); current != nil {
+			errs = append(errs, scheduleError(s.Schedule, w.skip(ctx, s, current, now)))
+			continue
+		}
 		members, media = append(members, s), append(media, s.medium)
 	}
 	props := map[string]string{PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
@@ -93,6 +97,9 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 	groups := b.groups(w.cat.State().Cluster, versions)
 	specs := make([]string, len(members))
 	for i, s := range members {
+		if failures[i] == nil {
+			failures[i] = w.lock(ctx, versions[i], now, settings.Of(s.medium).ScheduleLock, 0)
+		}
 		if failures[i] == nil {
 			failures[i] = w.wantCopies(ctx, s, versions[i].Number, groups)
 		}

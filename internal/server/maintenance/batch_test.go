@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/catalog/kv"
@@ -29,6 +30,10 @@ func (f *fakeVersions) SnapshotAvailable(_ context.Context, _ []catalog.Medium, 
 
 func (f *fakeVersions) ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
 	return &atollv1.ListVersionsResponse{Versions: f.made}, nil
+}
+
+func (f *fakeVersions) UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
+	return nil, atoll.ErrUnsupported
 }
 
 func (f *fakeVersions) DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {

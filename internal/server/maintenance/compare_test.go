@@ -110,7 +110,7 @@ func TestAdoptWithoutRecord(t *testing.T) {
 		e.Add(segment.Record{Kind: medium.FirstKind, Key: 7}, nil, nil)
 		c.must(m.Append(ctx, catalog.Bulk, &e)) // This lane has no notes.
 		c.must(m.Close(ctx))
-		_, err := Discard(ctx, o.Catalog, o.Nodes, want.ID)
+		_, err := Discard(ctx, o.Catalog, o.Nodes, want.ID, func(catalog.Medium) error { return nil })
 		if !errors.Is(err, atoll.ErrConflict) {
 			t.Fatalf("discard a known medium: %v", err)
 		}

@@ -21,7 +21,7 @@ const (
 	scarceFor = 10 * time.Second
 )
 
-// protectionRetry is the pause before another try to purge a medium whose versions could not be read.
+// protectionRetry is the pause before another try to purge a medium that is locked, or whose versions could not be read.
 const protectionRetry = 10 * time.Minute
 
 // Scarcity tracks how long space has been scarce with no deletion under way, and which media in the trash
@@ -31,7 +31,7 @@ type Scarcity struct {
 	late  host.Overdue[atoll.MediumID]
 	// protected has the times of removal of the media that have a protected version although their notes deny it.
 	protected map[atoll.MediumID]time.Time
-	// unknown has the times of the next try for the media whose protection is unknown.
+	// unknown has the times of the next try for the media that are locked, or whose protection is unknown.
 	unknown map[atoll.MediumID]time.Time
 }
 
@@ -103,11 +103,12 @@ func (w *Worker) ExpireTrash(ctx context.Context, now time.Time, c *Scarcity) er
 			c.protected[id] = all[id].Removed
 			continue
 		}
-		if errors.Is(err, mediaset.ErrProtectionUnknown) {
+		locked := errors.Is(err, catalog.ErrLocked)
+		if locked || errors.Is(err, mediaset.ErrProtectionUnknown) {
 			c.unknown[id] = now.Add(protectionRetry)
 		}
 		if err != nil {
-			if !errors.Is(err, atoll.ErrNotExist) {
+			if !locked && !errors.Is(err, atoll.ErrNotExist) {
 				errs = append(errs, err)
 			}
 			continue

@@ -23,6 +23,7 @@ import (
 type Versions interface {
 	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
+	UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
 }
 

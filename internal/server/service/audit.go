@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -131,7 +132,11 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.SetRedundancyRequest:
 		return q.Name, describeRedundancyChange(q, response[atollv1.Volume](c)), ""
 	case *atollv1.SetScheduleRequest:
-		return q.Name, "set schedule of {kind} to " + cmp.Or(q.Schedule, "none"), ""
+		text := "set schedule of {kind} to " + cmp.Or(q.Schedule, "none")
+		if q.Lock != nil {
+			text += ", with locks of " + atoll.FormatDuration(q.Lock.AsDuration())
+		}
+		return q.Name, text, ""
 	case *atollv1.SetQuotaRequest:
 		if q.Bytes == 0 {
 			return q.Name, "remove quota of {kind}", ""
@@ -203,7 +208,11 @@ func describeVersionCall(c api.Call) (spec, text string) {
 		if q.Protected != nil {
 			verbs = append(verbs, map[bool]string{true: "protect", false: "unprotect"}[*q.Protected])
 		}
-		return actual(v), cmp.Or(strings.Join(verbs, " and "), "update") + " version {version} of {kind}"
+		until := ""
+		if q.LockUntil != nil {
+			verbs, until = append(verbs, "lock"), " until "+q.LockUntil.AsTime().Format(time.RFC3339)
+		}
+		return actual(v), cmp.Or(strings.Join(verbs, " and "), "update") + " version {version} of {kind}" + until
 	}
 	return "", ""
 }

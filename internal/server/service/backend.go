@@ -414,6 +414,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v.Encryption, v.Exclusive = encryptionOf(r), s.Exclusive
 	addClasses(v, s.Classes)
 	v.Public = settings.IsPublic(r)
+	v.LockedUntil, v.ScheduleLock, v.ScheduleSkipsUnchanged = lockedUntil(r.Lock, b.cat.Clock().Read()), scheduleLock(s), s.SkipUnchanged
 	v.MinReplicas, v.EffectiveMinReplicas = int32(s.MinReplicas), int32(settings.MinReplicas(b.cat.State(), &r))
 	b.addMirror(v, r)
 	if r.Trash != nil {

@@ -20,6 +20,9 @@ func (b *Backend) Config(ctx context.Context) ([]*atollv1.Setting, error) {
 	if o.MinReplicas > 0 { // Servers have no such setting of their own.
 		all = append(all, &atollv1.Setting{Key: "min-replicas"})
 	}
+	if o.MaxLock > 0 {
+		all = append(all, &atollv1.Setting{Key: "max-lock"})
+	}
 	values := settings.OverrideValues(o)
 	for _, s := range all {
 		if value, is := values[s.Key]; is {
@@ -34,17 +37,19 @@ func (b *Backend) Config(ctx context.Context) ([]*atollv1.Setting, error) {
 
 // SetConfig implements api.Backend.
 func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
-	if err := b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(o, r.Name, r.Value) }); err != nil {
+	if err := b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(ctx, o, r.Name, r.Value) }); err != nil {
 		return nil, fmt.Errorf("setting %.64q: %w", r.Name, err)
 	}
 	return &atollv1.SetConfigResponse{}, nil
 }
 
 // override sets one field of o, or clears it if value is empty.
-func (b *Backend) override(o *catalog.Overrides, name, value string) (err error) {
+func (b *Backend) override(ctx context.Context, o *catalog.Overrides, name, value string) (err error) {
 	switch name {
 	case webhookSetting:
 		return b.setWebhook(&o.Webhook, value)
+	case "max-lock":
+		return b.setMaxLock(ctx, o, value)
 	case "min-replicas":
 		o.MinReplicas, err = settings.ParseMinReplicas(cmp.Or(value, "0"))
 		return cmp.Or(err, b.checkMinReplicas(o.MinReplicas))
@@ -78,7 +83,7 @@ func (b *Backend) override(o *catalog.Overrides, name, value string) (err error)
 			err = fmt.Errorf("want debug, info, warn or error: %w", atoll.ErrInvalid)
 		}
 	default:
-		err = api.WithHint(fmt.Errorf("only min-replicas, replica-timeout, repair-after, repair-rate, log-level and webhook change while servers run: %w", atoll.ErrInvalid),
+		err = api.WithHint(fmt.Errorf("only min-replicas, replica-timeout, repair-after, repair-rate, log-level, max-lock and webhook change while servers run: %w", atoll.ErrInvalid),
 			"change other settings in each server's configuration, and restart it")
 	}
 	return err

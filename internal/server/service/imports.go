@@ -70,7 +70,7 @@ func (b *Backend) commitImportHere(ctx context.Context, rec catalog.Medium, r *a
 	}
 	out := &atollv1.Version{Medium: rec.Name, MediumId: rec.ID.String()}
 	if v.Number != 0 {
-		out = versionMessage(rec, s.Handle().State(), v, nil)
+		out = b.versionMessage(rec, s.Handle().State(), v, nil)
 	}
 	if err := s.Commit(ctx, nil); err != nil {
 		return nil, fmt.Errorf("it is not known whether the import was committed: %w", err)

@@ -171,7 +171,7 @@ func (s *largeSnapshot) takeClosed(ctx context.Context, rec catalog.Medium) (*at
 	if err != nil {
 		return nil, 0, err
 	}
-	made, err := backUp(ctx, []*mediaset.Handle{o}, []catalog.Medium{rec}, &atollv1.CreateVersionRequest{Memo: s.memo, Properties: s.props}, s.group, nil)
+	made, err := s.b.backUp(ctx, []*mediaset.Handle{o}, []catalog.Medium{rec}, &atollv1.CreateVersionRequest{Memo: s.memo, Properties: s.props}, s.group, nil)
 	epoch := o.ReleaseAndClose()
 	if err != nil {
 		return nil, 0, err

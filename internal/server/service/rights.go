@@ -39,6 +39,9 @@ func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) er
 	if err := b.checkBucketLevel(request); err != nil {
 		return err
 	}
+	if err := b.guardLocks(ctx, who, request); err != nil {
+		return err
+	}
 	return b.checkNewName(ctx, who, request)
 }
 

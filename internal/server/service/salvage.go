@@ -163,13 +163,16 @@ func (b *Backend) restoreUnopenable(ctx context.Context, rec catalog.Medium, spe
 	if err := checkRestoreSpec(rec, spec, v); err != nil {
 		return nil, err
 	}
+	if err := b.guardMedium(ctx, "RestoreVersion of a damaged medium", rec); err != nil { // It may fall back to an older manifest.
+		return nil, err
+	}
 	done, err := b.volumes.RestoreUnopenable(ctx, rec, v.Number, undoVersion(rec, v, save))
 	if err != nil {
 		return nil, naming.Named(err, rec)
 	}
-	out := &atollv1.RestoreVersionResponse{Version: versionMessage(rec, done.State, v, nil), Losses: describeLoss(done.Loss)}
+	out := &atollv1.RestoreVersionResponse{Version: b.versionMessage(rec, done.State, v, nil), Losses: describeLoss(done.Loss)}
 	if save {
-		out.Saved = versionMessage(rec, done.State, done.Saved, nil)
+		out.Saved = b.versionMessage(rec, done.State, done.Saved, nil)
 	}
 	b.noteLoss(ctx, rec, out.Losses)
 	_ = b.tryOpen(ctx, rec) // The restore is durable, and the next user tries again.

@@ -48,6 +48,9 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 			Text: fmt.Sprintf("media that are about to get more replicas, as nodes have joined: %d", rising), Fix: `that is automatic; "atoll node ls" shows the progress`,
 		}))
 	}
+	if note := lockedSpace(h.Problems, out); note != nil {
+		h = controller.Summarize(append(h.Problems, note...))
+	}
 	h = health.VisibleHealth(h, !health.PlainUser(ctx))
 	out.Health, out.Reasons, out.Notes, out.Problems = string(h.Grade), h.Reasons, h.Notes, health.ProblemMessages(h.Problems)
 	out.Causes = health.CauseMessages(controller.Causes(st, h.Problems, media))
@@ -95,7 +98,12 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
 	out.Encryption = b.describeEncryption(st)
 	out.Unprotected = newUnprotected(st)
+	var locked []catalog.Medium
+	now := b.cat.Clock().Read()
 	err = b.cat.EachMedium(ctx, "", func(r catalog.Medium) {
+		if r.HoldsLocks(now) {
+			locked = append(locked, r)
+		}
 		countUnprotected(out.Unprotected, st, r, maxUnprotectedInStatus)
 		if encryptionOf(r) != api.EncryptionOn {
 			out.Encryption.PlaintextMedia++
@@ -120,6 +128,9 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 	for _, t := range trash {
 		out.Trashed++
 		out.TrashBytes += t.Bytes
+	}
+	if err := b.countLocked(ctx, locked, out); err != nil {
+		return 0, 0, err
 	}
 	out.Kept, err = b.kept(ctx)
 	return rising, minReplicas, err

@@ -32,20 +32,23 @@ func (b *Backend) trashNote(source string, expires time.Time) catalog.Trash {
 	return catalog.Trash{Removed: now, Expires: expires, Source: source}
 }
 
-func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
+func (b *Backend) trashMessage(m catalog.Medium) *atollv1.TrashEntry {
 	return &atollv1.TrashEntry{
 		Id: m.ID.String(), Path: m.Name, Owner: m.Owner, SizeBytes: visibleSize(m), Removed: timestamppb.New(m.Trash.Removed),
-		Expires: expiryOf(*m.Trash), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
-		Source: m.Trash.Source, Bytes: m.Trash.Bytes, Protected: m.Trash.Protected,
+		Expires: b.expiryOf(m), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
+		Source: m.Trash.Source, Bytes: m.Trash.Bytes, Protected: m.Trash.Protected, LockedUntil: lockedUntil(m.Lock, b.cat.Clock().Read()),
 	}
 }
 
 // expiryOf returns nil for a medium that does not expire.
-func expiryOf(note catalog.Trash) *timestamppb.Timestamp {
-	if note.Protected {
+func (b *Backend) expiryOf(m catalog.Medium) *timestamppb.Timestamp {
+	if m.Trash.Protected {
 		return nil
 	}
-	return timestamppb.New(note.Expires)
+	if end := m.Lock.End(b.cat.Clock().Read()); end.After(m.Trash.Expires) {
+		return timestamppb.New(end)
+	}
+	return timestamppb.New(m.Trash.Expires)
 }
 
 // noteProtection records whether a medium that goes to the trash has a protected version.
@@ -56,6 +59,14 @@ func (b *Backend) noteProtection(ctx context.Context, rec catalog.Medium, note *
 		return nil
 	}
 	return err
+}
+
+// refusePurge returns what a purge of a medium would run into.
+func (b *Backend) refusePurge(ctx context.Context, rec catalog.Medium) error {
+	if err := b.cat.RefuseLocked(rec); err != nil {
+		return api.WithHint(err, "it can go to the trash, where it stays until then")
+	}
+	return b.volumes.RefuseProtected(ctx, rec)
 }
 
 // unused closes a volume if it is open here, or returns ErrBusy if it is in use. It waits briefly,
@@ -87,7 +98,7 @@ func (b *Backend) unused(ctx context.Context, rec catalog.Medium) error {
 }
 
 // discard moves a volume that this server may deal with to the trash. If it is to be purged next, a
-// protected version keeps it out of there.
+// protected or locked version keeps it out of there.
 func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.Trash, toPurge bool) (catalog.Medium, error) {
 	if err := b.refuseInMirror(rec); err != nil {
 		return rec, err
@@ -103,7 +114,7 @@ func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.
 			err = fmt.Errorf("volume %q: %w", rec.Name, atoll.ErrNotExist)
 		}
 		if err == nil && toPurge {
-			err = b.volumes.RefuseProtected(ctx, now)
+			err = b.refusePurge(ctx, now)
 		} else if err == nil {
 			err = b.noteProtection(ctx, now, &note)
 		}
@@ -131,7 +142,7 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 	if err != nil {
 		return nil, err
 	}
-	return trashMessage(rec), nil
+	return b.trashMessage(rec), nil
 }
 
 // deleteVolumeHere is DeleteVolume at the primary. The medium goes to the trash, unless TrashKeep is 0
@@ -155,11 +166,16 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 			o.Release()
 		}
 		if purge {
-			return out, b.volumes.RefuseProtected(ctx, rec)
+			return out, b.refusePurge(ctx, rec)
 		}
 		return out, nil
 	}
 	note := b.trashNote("user", time.Time{})
+	if r.Now {
+		if err := b.unlockLost(ctx, rec); err != nil {
+			return nil, err
+		}
+	}
 	rec, err := b.discard(ctx, rec, note, purge)
 	if err != nil {
 		return nil, err
@@ -168,7 +184,7 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 		_, err := b.cat.PurgeMedium(ctx, rec.ID)
 		return out, err
 	}
-	out.TrashId, out.Expires = rec.ID.String(), expiryOf(*rec.Trash)
+	out.TrashId, out.Expires = rec.ID.String(), b.expiryOf(rec)
 	return out, nil
 }
 
@@ -192,7 +208,7 @@ func (b *Backend) ListTrash(ctx context.Context, r *atollv1.ListTrashRequest) (*
 	}
 	out := &atollv1.ListTrashResponse{}
 	for _, m := range media {
-		out.Entries = append(out.Entries, trashMessage(m))
+		out.Entries = append(out.Entries, b.trashMessage(m))
 	}
 	if len(media) == limit {
 		out.Next = media[limit-1].ID.String()
@@ -283,6 +299,9 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		if err != nil {
 			return nil, err
 		}
+		if err := b.unlockLost(ctx, m); err != nil {
+			return nil, err
+		}
 		list = []catalog.Medium{m}
 	} else {
 		all, err := b.cat.Trashed(ctx, 0, 0)
@@ -300,7 +319,7 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 			return nil, err
 		}
 		gone, err := b.volumes.Purge(ctx, m.ID)
-		if errors.Is(err, mediaset.ErrProtected) && r.Id == "" {
+		if (errors.Is(err, mediaset.ErrProtected) || errors.Is(err, catalog.ErrLocked)) && r.Id == "" {
 			out.Protected++
 			continue
 		}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +16,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/backup/mirror"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/primary/export"
@@ -75,25 +76,26 @@ func (b *Backend) findVersion(ctx context.Context, text string, _ any) (catalog.
 }
 
 // versionMessage describes a version of rec.
-func versionMessage(rec catalog.Medium, st medium.State, v medium.Version, children []string) *atollv1.Version {
+func (b *Backend) versionMessage(rec catalog.Medium, st medium.State, v medium.Version, children []string) *atollv1.Version {
 	last, _ := st.Resolve(medium.VersionSpec{Last: true})
-	return describeVersion(rec, v, last.Number, st.Release, children)
+	return describeVersion(rec, v, last.Number, st.Release, children, b.cat.Clock().Read())
 }
 
 // describeVersion is versionMessage for a caller that knows the numbers of the last and the released version.
-func describeVersion(rec catalog.Medium, v medium.Version, last, release uint64, children []string) *atollv1.Version {
+func describeVersion(rec catalog.Medium, v medium.Version, last, release uint64, children []string, now clock.Reading) *atollv1.Version {
 	out := &atollv1.Version{
 		Number: v.Number, Name: v.Name, Memo: v.Memo, Time: timestamppb.New(v.Time), Parent: v.Parent, SizeBytes: v.Size,
 		UsedBytes: v.Used, UniqueBytes: v.Unique, Last: v.Number == last, Release: v.Number == release,
 		Protected: v.Flags&medium.FlagProtected != 0, Deleting: v.Flags&medium.FlagDeleting != 0,
 		Internal: v.Flags&medium.FlagInternal != 0, Children: children, Group: v.Props[propGroup],
-		Medium: rec.Name, MediumId: rec.ID.String(),
+		Medium: rec.Name, MediumId: rec.ID.String(), LockedUntil: lockedUntil(v.Lock(), now),
 	}
+	out.Protected = out.Protected || out.LockedUntil != nil // Programs that know no locks then leave it alone.
 	if rec.Kind != catalog.KindVolume {
 		out.SizeBytes = 0 // only addresses
 	}
 	for k, p := range v.Props {
-		if k != propGroup {
+		if k != propGroup && (k != medium.PropLock || v.Flags&medium.FlagLocked == 0) {
 			if out.Properties == nil {
 				out.Properties = map[string]string{}
 			}
@@ -195,11 +197,11 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 		}
 		open = append(open, o)
 	}
-	return backUp(ctx, open, recs, r, group, hold)
+	return b.backUp(ctx, open, recs, r, group, hold)
 }
 
 // backUp is createVersions for media that the caller has opened.
-func backUp(ctx context.Context, open []*mediaset.Handle, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
+func (b *Backend) backUp(ctx context.Context, open []*mediaset.Handle, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
 	props := map[string]string{}
 	maps.Copy(props, r.Properties)
 	if group != "" {
@@ -230,7 +232,7 @@ func backUp(ctx context.Context, open []*mediaset.Handle, recs []catalog.Medium,
 	}
 	out := &atollv1.CreateVersionResponse{}
 	for i, v := range made {
-		out.Versions = append(out.Versions, versionMessage(recs[i], open[i].State(), v, nil))
+		out.Versions = append(out.Versions, b.versionMessage(recs[i], open[i].State(), v, nil))
 	}
 	return out, nil
 }
@@ -259,6 +261,9 @@ func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *a
 	}
 	st := o.State()
 	out, err := b.listVersions(ctx, rec, st, r.All, exact)
+	if base := st.Find(st.CurParent); err == nil && r.Compare && base != nil {
+		out.Unchanged, err = o.Unchanged(ctx, *base)
+	}
 	if err != nil || !r.Changed {
 		return out, err
 	}
@@ -290,6 +295,7 @@ func (b *Backend) listVersions(ctx context.Context, rec catalog.Medium, st mediu
 	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
 		out.Last = last.Number
 	}
+	now := b.cat.Clock().Read()
 	for _, v := range st.Versions {
 		if v.Hidden() && !all {
 			continue
@@ -302,7 +308,7 @@ func (b *Backend) listVersions(ctx context.Context, rec catalog.Medium, st mediu
 				return nil, err
 			}
 		}
-		out.Versions = append(out.Versions, describeVersion(rec, v, out.Last, st.Release, names[v.Number]))
+		out.Versions = append(out.Versions, describeVersion(rec, v, out.Last, st.Release, names[v.Number], now))
 	}
 	return out, nil
 }
@@ -347,16 +353,24 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		if err != nil {
 			return err
 		}
-		err = o.Medium().Edit(ctx, func(st *medium.State) error {
-			x := st.Find(v.Number)
-			if x == nil || x.Hidden() {
-				return fmt.Errorf("version %d: %w", v.Number, atoll.ErrNotExist)
-			}
-			change(x, r)
-			v = *x
-			return nil
-		})
-		out = versionMessage(rec, o.State(), v, nil)
+		if v.Hidden() {
+			return fmt.Errorf("version %d: %w", v.Number, atoll.ErrNotExist)
+		}
+		if err := b.changeLock(ctx, o, v, r); err != nil {
+			return err
+		}
+		if r.NewName != nil || r.Memo != nil || r.Protected != nil {
+			err = o.Medium().Edit(ctx, func(st *medium.State) error {
+				x := st.Find(v.Number)
+				if x == nil || x.Hidden() {
+					return fmt.Errorf("version %d: %w", v.Number, atoll.ErrNotExist)
+				}
+				change(x, r)
+				return nil
+			})
+		}
+		st := o.State()
+		out = b.versionMessage(rec, st, *cmp.Or(st.Find(v.Number), &v), nil)
 		return err
 	})
 	if err != nil {
@@ -429,7 +443,7 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 			if err != nil {
 				return err
 			}
-			list, out.Version = []medium.Version{v}, versionMessage(rec, o.State(), v, nil)
+			list, out.Version = []medium.Version{v}, b.versionMessage(rec, o.State(), v, nil)
 		}
 		return b.deleteVersions(ctx, o, list, r.DryRun, out)
 	})
@@ -439,9 +453,13 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 	return out, nil
 }
 
-// deleteVersions deletes some versions, or none if one of them is protected.
+// deleteVersions deletes some versions, or none if one of them is locked or protected.
 func (b *Backend) deleteVersions(ctx context.Context, o *mediaset.Handle, list []medium.Version, dryRun bool, out *atollv1.DeleteVersionResponse) error {
+	now := b.cat.Clock().Read()
 	for _, v := range list {
+		if v.Lock().Holds(now) { // The medium would refuse too, but not in a dry run.
+			return lockRefusal(o, v, now)
+		}
 		if v.Flags&medium.FlagProtected != 0 {
 			return api.WithHint(fmt.Errorf("version %s of volume %q is protected: %w", naming.VersionLabel(v), o.Name(), atoll.ErrBusy), "unprotect it first")
 		}
@@ -487,7 +505,7 @@ func (b *Backend) releaseVersionHere(ctx context.Context, rec catalog.Medium, r 
 			st.Release = v.Number
 			return nil
 		})
-		out = versionMessage(rec, o.State(), v, nil)
+		out = b.versionMessage(rec, o.State(), v, nil)
 		return err
 	})
 	if err != nil {
@@ -521,13 +539,13 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 				if err != nil {
 					return err
 				}
-				out.Saved = versionMessage(rec, o.State(), saved, nil)
+				out.Saved = b.versionMessage(rec, o.State(), saved, nil)
 			}
 			if err := o.RestoreSaved(ctx, v.Number, out.Saved.GetNumber()); err != nil {
 				return err
 			}
 			export.Of(o).ReconnectAttachments()
-			out.Version = versionMessage(rec, o.State(), v, nil)
+			out.Version = b.versionMessage(rec, o.State(), v, nil)
 			return nil
 		})
 	})
@@ -557,26 +575,4 @@ func undoVersion(rec catalog.Medium, v medium.Version, wanted bool) *volume.Back
 	}
 	props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
 	return &volume.BackupOptions{Memo: "before the restore of " + naming.VersionLabel(v), Props: props}
-}
-
-// SetSchedule implements api.Versions.
-func (b *Backend) SetSchedule(ctx context.Context, r *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error) {
-	text, err := settings.NormalizeSchedule(r.Schedule)
-	if err != nil {
-		return nil, err
-	}
-	rec, err := naming.Find(ctx, b.cat, r.Name)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.cat.SetSchedule(ctx, rec.ID, text); err != nil {
-		return nil, err
-	}
-	_, err = b.update(ctx, rec.ID, func(m *catalog.Medium) error {
-		return settings.Change(m, func(s *settings.Settings) { s.Schedule = text })
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &atollv1.SetScheduleResponse{Schedule: text}, nil
 }

@@ -1,0 +1,43 @@
+package e2e_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+// No command deletes a locked version, not even on the server's machine, and the listings show the lock.
+func TestCommandsRespectLocks(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	s := startServer(t)
+	s.create("disk", "1G")
+	s.atoll("snapshot", "disk@gold")
+	s.atoll("protect", "disk@gold", "--until", "2y") // Without a terminal, nobody is asked.
+	s.atoll("schedule", "disk", "yearly=1")
+	for command, want := range map[string]string{
+		"versions disk": "locked until", "info disk": "locked", "du disk": "LOCKED", "du disk -o json": "lockedUntil", "status": "in 1 medium",
+		"schedule disk --lock 1d": "yearly=1; locks for 1d", "clone disk rescue --at now": "clone of disk@",
+	} {
+		if out := s.atoll(strings.Fields(command)...); !strings.Contains(out, want) {
+			t.Errorf("atoll %s lacks %q:\n%s", command, want, out)
+		}
+	}
+	s.atoll("rm", "--now", "--yes", "rescue")
+	for command, want := range map[string]string{
+		"rm disk@gold": "is locked", "rm --now --yes disk": "is locked", "unprotect disk@gold": "is locked", "protect disk@gold --until 1d": "is locked",
+		"set disk --redundancy replicas=1": "holds locks", "protect disk@gold --until soon": "not a time",
+		"rbd snap unprotect disk@gold": "is locked", "rbd snap rm disk@gold": "protected", "rbd snap rm disk@gold --force": "is locked", "rbd rm disk": "snapshots",
+		"restore disk --at 1d": "or before", "restore disk@gold --at now": "names a version",
+	} {
+		if r := s.try(strings.Fields(command)...); r.code == 0 || !strings.Contains(r.err, want) {
+			t.Errorf("atoll %s: exit code %d: %s, want %q", command, r.code, r.err, want)
+		}
+	}
+	s.atoll("rm", "--versions", "disk", "--yes")
+	s.atoll("rm", "disk")
+	s.atoll("trash", "purge", "--all", "--yes")
+	s.atoll("trash", "restore", "disk")
+	s.atoll("restore", "disk@gold", "--discard")
+}

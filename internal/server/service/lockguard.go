@@ -1,0 +1,108 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"path"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+)
+
+// Some calls get around a lock without deleting a version: they give up disks, or yield the powers of a server. An
+// operator needs them, so no lock refuses them. Instead they need what no credential gives: a server's own machine.
+
+// lockEffect says how a call relates to locked data. It is a column of the table in rpcs.go.
+type lockEffect int
+
+const (
+	unreviewed lockEffect = iota // A test fails for a row with this value.
+	harmless                     // The call cannot delete, change or endanger a locked version.
+	refused                      // It could, but catalog.K10 or the medium's rule for versions refuses that.
+	atServer                     // While media hold locks, it needs a server's machine, and leaves an event.
+)
+
+// onServerMachine reports whether a call came in through the Unix socket of this server or of one that forwarded it.
+func onServerMachine(ctx context.Context) bool { return api.OriginOf(ctx).Address == api.LocalAddress }
+
+// endangersLocks reports whether a request of a row with atServer is one of those that the row is about.
+func endangersLocks(request any) bool {
+	switch q := request.(type) {
+	case *atollv1.SetNodeRequest:
+		return q.Lost
+	case *atollv1.RevokeCertificateRequest:
+		return q.Server != ""
+	case *atollv1.SalvageVolumeRequest:
+		return !q.DryRun
+	case *atollv1.DiscardSegmentsRequest, *atollv1.SetConfigRequest: // They ask requireServerMachine themselves.
+		return false
+	}
+	return true
+}
+
+// guardLocks applies the column lockEffect to a request.
+func (b *Backend) guardLocks(ctx context.Context, who api.Caller, request any) error {
+	row, err := b.rpcs.of(request)
+	if err != nil || row.locks != atServer || who.Member != "" || !endangersLocks(request) { // A server has checked what it forwards.
+		return err
+	}
+	if b.cat.State().Cluster.Level < catalog.LevelLockedVersions {
+		return nil
+	}
+	locked, err := b.cat.LockedMedia(ctx)
+	if len(locked) > 0 {
+		return b.requireServerMachine(ctx, path.Base(row.procedure), fmt.Sprintf("%q holds locks", locked[0].Name))
+	}
+	if onServerMachine(ctx) { // The call reports it if it needs the catalog too.
+		return nil
+	}
+	return err
+}
+
+// requireServerMachine returns ErrDenied for a call from elsewhere, and otherwise records an event.
+func (b *Backend) requireServerMachine(ctx context.Context, call, because string) error {
+	if !onServerMachine(ctx) {
+		return api.WithHint(fmt.Errorf("%s, so this works only on a server's own machine: %w", because, atoll.ErrDenied),
+			"run the command there through the server's Unix socket, as with sudo and without --server")
+	}
+	b.note(ctx, catalog.Event{Kind: "security", Text: fmt.Sprintf("%s allowed on a server's own machine, although %s", call, because)})
+	return nil
+}
+
+// guardMedium is requireServerMachine if a medium holds locks.
+func (b *Backend) guardMedium(ctx context.Context, call string, rec catalog.Medium) error {
+	if !rec.HoldsLocks(b.cat.Clock().Read()) {
+		return nil
+	}
+	return b.requireServerMachine(ctx, call, fmt.Sprintf("%q holds locks", rec.Name))
+}
+
+// unlockLost lets an operator on a server's machine delete a locked medium that has lost data, which would
+// otherwise keep the cluster critical until its locks end. It leaves every other medium locked.
+func (b *Backend) unlockLost(ctx context.Context, rec catalog.Medium) error {
+	if !onServerMachine(ctx) || !api.CallerOf(ctx).Root || b.cat.RefuseLocked(rec) == nil {
+		return nil
+	}
+	unlocked, err := b.cat.UnlockLost(ctx, rec.ID)
+	if unlocked {
+		b.note(ctx, catalog.Event{Kind: "security", Level: "warn", Object: rec.Name, MediumKind: rec.Kind,
+			Text: "locks lifted on a server's own machine, to delete a medium that has lost data"})
+	}
+	return err
+}
+
+// setMaxLock changes the cap on locks. Whoever could raise it could fill the cluster for a century.
+func (b *Backend) setMaxLock(ctx context.Context, o *catalog.Overrides, value string) error {
+	longest, err := settings.ParseMaxLock(value)
+	if err == nil && longest > 0 { // Older servers would drop the setting.
+		err = b.cat.State().RequireLevel(catalog.LevelLockedVersions, "a cap on locks", atoll.ErrUnsupported)
+	}
+	if err == nil && o.MaxLock > 0 && (longest == 0 || longest > o.MaxLock) {
+		err = b.requireServerMachine(ctx, "SetConfig", "it raises the cap on locks")
+	}
+	o.MaxLock = longest
+	return err
+}
