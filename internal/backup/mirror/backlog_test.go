@@ -2,6 +2,9 @@ package mirror_test
 
 import (
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
@@ -96,4 +99,36 @@ func TestVersionsLeaveHeadroom(t *testing.T) {
 	west.ok(west.api.Names.SetQuota(t.Context(), &atollv1.SetQuotaRequest{Name: "disk"}))
 	clienttest.Eventually(t, "the version arrives", west.synced)
 	west.has("bbbbbbbb", "old=abbbbbbb")
+}
+
+// A copy is locked as the source's version is, up to the follower's cap. A version that only the follower has locked
+// outlasts the source's, and does not hold up the mirror.
+func TestFollowerKeepsLocks(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	east, west, _ := newPair(t)
+	ctx, hour := t.Context(), time.Now().Add(time.Hour)
+	lock := func(s *site, name string, until time.Time) {
+		s.ok(s.api.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, LockUntil: timestamppb.New(until)}))
+	}
+	west.ok(west.api.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: "max-lock", Value: "2h"}))
+	early, late, here := east.snapshot("", "a"), east.snapshot("late", "b"), east.snapshot("here", "c")
+	lock(east, early, hour)
+	west.follow("disk")
+	west.sync()
+	lock(east, late, hour.AddDate(1, 0, 0))
+	lock(west, "disk@here", hour)
+	east.remove(here)
+	west.sync()
+	west.sync()
+	list, err := west.api.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk"})
+	if err != nil || len(list.Versions) != 3 {
+		t.Fatal(list, err)
+	}
+	for _, v := range list.Versions {
+		end := v.LockedUntil.AsTime()
+		if capped := end.After(hour) && end.Before(time.Now().Add(2*time.Hour)); v.Name == "late" && !capped || v.Name != "late" && !end.Equal(hour) {
+			t.Errorf("version %q is locked until %v", v.Name, end)
+		}
+	}
 }

@@ -65,10 +65,26 @@ func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 	if err != nil || c.src == nil {
 		return err
 	}
-	if st := c.o.State(); !c.src.applyMarks(c.tenure(), c.o.ID(), &st) {
+	if st := c.o.State(); c.src.applyMarks(c.tenure(), c.o.ID(), &st) {
+		if err := c.edit(ctx, func(st *medium.State) { c.src.applyMarks(c.tenure(), c.o.ID(), st) }); err != nil {
+			return err
+		}
+	}
+	return c.followLocks(ctx)
+}
+
+// followLocks locks the versions here for as long as the source does, but no longer than this cluster's cap allows.
+// Below the format level of locks, they are only protected.
+func (c *versionCopier) followLocks(ctx context.Context) error {
+	st, now := c.g.cat.State(), c.g.cat.Clock().Now()
+	wanted := c.src.longerLocks(c.o.ID(), c.o.State(), now, now.Add(st.LongestLock()))
+	if len(wanted) == 0 || st.Cluster.Level < catalog.LevelLockedVersions {
 		return nil
 	}
-	return c.edit(ctx, func(st *medium.State) { c.src.applyMarks(c.tenure(), c.o.ID(), st) })
+	if err := c.o.Volume().Settled(ctx); err != nil {
+		return err
+	}
+	return c.o.Medium().Lock(ctx, wanted)
 }
 
 func (c *versionCopier) edit(ctx context.Context, change func(*medium.State)) error {
@@ -223,6 +239,9 @@ func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (do
 				c.src.applyMarks(c.tenure(), c.o.ID(), st)
 			}
 		})
+		if err == nil {
+			err = c.followLocks(ctx)
+		}
 	}
 	if err == nil && number == 0 || transient(err) || errors.Is(err, errNotOffered) || ctx.Err() != nil {
 		return false, err
@@ -312,7 +331,7 @@ func (c *versionCopier) startOf(v *atollv1.Version) (base *atollv1.Version, from
 }
 
 // removeDeleted deletes the versions that the source has deleted, and the parts of those that are not wanted
-// any more. A version that a clone, a reader or a copy to a store uses waits for a later snapshot.
+// any more. A version that is locked, or that a clone, a reader or a copy to a store uses, waits for a later snapshot.
 func (c *versionCopier) removeDeleted(ctx context.Context) error {
 	wanted := map[string]bool{}
 	for _, v := range c.missing() {
@@ -325,7 +344,11 @@ func (c *versionCopier) removeDeleted(ctx context.Context) error {
 	}
 	pins, err := c.o.Medium().Pins(ctx)
 	copied := st.VersionsForRemotes(c.o.ID())
-	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return pins[n] > 0 || copied[n] })
+	have, now := c.o.State(), c.g.cat.Clock().Read()
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool {
+		v := have.Find(n)
+		return pins[n] > 0 || copied[n] || v == nil || v.Lock().Holds(now)
+	})
 	if err != nil || len(numbers) == 0 {
 		return err
 	}

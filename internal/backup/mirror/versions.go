@@ -199,6 +199,22 @@ func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *mediu
 	return changed || st.Release != release
 }
 
+// longerLocks maps the numbers of the versions that the source has locked for longer to the end of that lock, or to limit.
+func (src sourceVersions) longerLocks(id atoll.MediumID, st medium.State, now, limit time.Time) map[uint64]time.Time {
+	ends := map[uint64]time.Time{}
+	for i := range st.Versions {
+		v := &st.Versions[i]
+		end := src[localID(id, v)].GetLockedUntil().AsTime()
+		if end.After(limit) {
+			end = limit
+		}
+		if !v.Hidden() && end.After(now) && end.After(v.Lock().Until) {
+			ends[v.Number] = end
+		}
+	}
+	return ends
+}
+
 // followProtection protects v if the source does, and ends only a protection that came from the source.
 func followProtection(v *medium.Version, protected bool) (changed bool) {
 	if protected {
