@@ -33,6 +33,7 @@ var scenarios = []scenario{
 	{"versions import", (*versionsBench).imports},
 	{"versions steady", (*versionsBench).steady},
 	{"versions curvefs", (*versionsBench).curvefs},
+	{"minutes", (*versionsBench).minutes},
 	{"repair", (*versionsBench).repair},
 	{"coding", (*versionsBench).coding},
 	{"pauses", (*versionsBench).pauses},
