@@ -153,7 +153,8 @@ func (c *Catalog) UnlockLost(ctx context.Context, id atoll.MediumID) (unlocked b
 		return false, nil
 	}
 	_, err = changeRecord(ctx, c, recordKey(id), nil, func(m *Medium, _ bool) (bool, error) {
-		unlocked = m.Lock.Holds(c.clock.Read())
+		unlocked = m.Lock.Holds(c.clock.Read()) || m.HasObjectLock()
+		*m = m.WithoutObjectLock()
 		m.Lock = Lock{}
 		return unlocked, nil
 	})

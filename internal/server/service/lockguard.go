@@ -83,7 +83,7 @@ func (b *Backend) guardMedium(ctx context.Context, call string, rec catalog.Medi
 // unlockLost lets an operator on a server's machine delete a locked medium that has lost data, which would
 // otherwise keep the cluster critical until its locks end. It leaves every other medium locked.
 func (b *Backend) unlockLost(ctx context.Context, rec catalog.Medium) error {
-	if !onServerMachine(ctx) || !api.CallerOf(ctx).Root || b.cat.RefuseLocked(rec) == nil {
+	if !onServerMachine(ctx) || !api.CallerOf(ctx).Root || b.cat.RefuseLocked(rec) == nil && !rec.HasObjectLock() {
 		return nil
 	}
 	unlocked, err := b.cat.UnlockLost(ctx, rec.ID)

@@ -28,10 +28,10 @@ func (c *cluster) lockedBucket(t *testing.T, name string) client {
 	return b
 }
 
-// putLocked stores a version that is retained for a minute, and returns its address. Its content is its key.
+// putLocked stores a version that is retained for a day, and returns its address. Its content is its key.
 func (b client) putLocked(key, mode string) string {
 	b.t.Helper()
-	until := time.Now().Add(time.Minute).UTC().Format(time.RFC3339)
+	until := time.Now().Add(24 * time.Hour).UTC().Format(time.RFC3339)
 	r := b.want(200, "PUT", key, key, "X-Amz-Object-Lock-Mode", mode, "X-Amz-Object-Lock-Retain-Until-Date", until)
 	return key + "?versionId=" + r.header.Get("X-Amz-Version-Id")
 }
@@ -100,16 +100,18 @@ func TestObjectLockOutlastsCredentials(t *testing.T) {
 		wantEqual(t, "the level of the clone's copies", ingest.LayoutOf(cat, c.record(t, "clone")).Level, catalog.LevelObjectVersions)
 		ok(c.root.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone", Now: true}))
 
-		time.Sleep(time.Minute)
-		events, _, err := cat.Events(ctx, "")
-		noError(t, err)
-		for _, text := range []string{"enable Object Lock of bucket", "lift a legal hold in bucket", "bypass governance retention in bucket"} {
-			wantEqual(t, "the count of "+text, strings.Count(fmt.Sprint(events), text), 1)
-		}
-		b.want(204, "DELETE", strict, "")
+		clienttest.Eventually(t, "each override has one event", func() bool {
+			events, _, err := cat.Events(ctx, "")
+			noError(t, err)
+			count := func(text string) int { return strings.Count(fmt.Sprint(events), text) }
+			return count("enable Object Lock of bucket") == 1 && count("lift a legal hold") == 1 && count("bypass governance") == 1
+		})
 		b.want(204, "DELETE", marker, "")
-		c.lockedBucket(t, "unused").want(204, "DELETE", "", "")
-		b.in("unused").want("NoSuchBucket", "GET", "", "")
+		b.wantContent("d/strict", "d/strict")
+		emptied := c.lockedBucket(t, "emptied")
+		emptied.want(204, "DELETE", emptied.putLocked("k", "GOVERNANCE"), "", bypass, "true")
+		emptied.want(204, "DELETE", "", "")
+		emptied.want("NoSuchBucket", "GET", "", "")
 	})
 }
 
