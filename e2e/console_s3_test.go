@@ -83,5 +83,46 @@ func consoleS3(b *browser) {
 	b.click("Close")
 }
 
+// The file browser shows the versions of an object, with their locks.
+func consoleObjectVersions(b *browser) {
+	var key struct {
+		Key    struct{ ID string }
+		Secret string
+	}
+	b.call("S3Service/CreateAccessKey", params{}, &key)
+	send := func(method, target string, header ...string) string {
+		b.t.Helper()
+		r, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+b.s.s3Addr()+"/versioned"+target, nil)
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		r.Close = true
+		for pair := range slices.Chunk(append(header, "X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD"), 2) {
+			r.Header.Set(pair[0], pair[1])
+		}
+		got, err := http.DefaultClient.Do(signer.SignV4(*r, key.Key.ID, key.Secret, "", "us-east-1"))
+		if err != nil || got.Body.Close() != nil || got.StatusCode >= 300 {
+			b.t.Fatalf("%s %s: %v, %v", method, target, got, err)
+		}
+		return got.Header.Get("X-Amz-Version-Id")
+	}
+	send("PUT", "", "X-Amz-Bucket-Object-Lock-Enabled", "true")
+	ids := []string{
+		send("PUT", "/k", "X-Amz-Object-Lock-Mode", "GOVERNANCE", "X-Amz-Object-Lock-Retain-Until-Date", "2100-01-01T00:00:00Z"),
+		send("DELETE", "/k"), send("PUT", "/k"),
+	}
+	b.open("#files/versioned:/")
+	b.click("Actions for k", "Versions and lock…")
+	b.seeIn("dialog", append(ids, "governance until", "delete marker")...)
+	b.look("object-versions")
+	b.click("Close")
+	b.open("#fs")
+	for _, id := range ids {
+		send("DELETE", "/k?versionId="+id, "X-Amz-Bypass-Governance-Retention", "true")
+	}
+	send("DELETE", "")
+	b.call("S3Service/RevokeAccessKey", params{"id": key.Key.ID}, nil)
+}
+
 // s3Addr returns the address that the server was told to serve S3 at.
 func (s *server) s3Addr() string { return s.args[slices.Index(s.args, "--s3")+1] }

@@ -31,6 +31,7 @@ func TestConsole(t *testing.T) {
 	b.run("lists", consoleLongList)
 	b.run("connect", consoleConnect)
 	b.run("names", consoleOddNames)
+	b.run("object-versions", consoleObjectVersions)
 	b.run("algorithms", consoleAlgorithms)
 	for _, user := range []string{plainUser, "root"} {
 		if user == "root" && !tiertest.FullSize() {

@@ -183,7 +183,10 @@ func (q *request) method() (do func() error, write bool) {
 		if q.r.Header.Get(headerTree) == treeVersion {
 			return q.sendTree, false
 		}
-		for key, do := range map[string]func() error{"stat": q.stat, "list": q.list, "sums": q.sums, "usage": q.usage, "diff": q.diff, "quota": q.quota, "trash": q.trash} {
+		for key, do := range map[string]func() error{
+			"stat": q.stat, "list": q.list, "sums": q.sums, "usage": q.usage, "diff": q.diff, "quota": q.quota, "trash": q.trash,
+			"object-versions": q.objectVersions,
+		} {
 			if query.Has(key) {
 				return do, false
 			}

@@ -10,6 +10,7 @@ import { attempt, button, card, pill, when } from '../../lib/widgets.js'
 import { deleteEntries, makeDirectory, renameEntry, restoreEntries } from './actions.js'
 import { acceptDrops } from './drop.js'
 import { fileURL, maxEntries, readEntries } from './gateway.js'
+import { readObjectVersions, showObjectVersions } from './objectversions.js'
 import { join, showPath } from './paths.js'
 import { upload } from './upload.js'
 
@@ -34,9 +35,10 @@ function nameCell({ name, source, path, title }, entry) {
 /**
  * @param {Place} place
  * @param {() => Promise<void>} refresh
+ * @param {() => boolean} versioned whether the file system has versions of objects
  * @returns {Table<Entry>}
  */
-function entryTable(place, refresh) {
+function entryTable(place, refresh, versioned) {
   const restore = (/** @type {Entry[]} */ entries) => restoreEntries(place, place.version, entries)
   const remove = (/** @type {Entry[]} */ entries) => deleteEntries(place, entries).then(refresh)
   const actionsCell = (/** @type {Entry} */ entry) => {
@@ -46,6 +48,7 @@ function entryTable(place, refresh) {
       !!place.version && !place.remote && button('Restore…', () => restore([entry]), 'link'),
       (entry.type === 'file' || !place.version) && menu(showPath(entry.path), () => [
         entry.type === 'file' && { label: 'Download', run: () => h('a', { href: download, download: true }).click() },
+        entry.type === 'file' && versioned() && { label: 'Versions and lock…', run: () => showObjectVersions(place.source, join(place.path, entry.path)) },
         !place.version && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
         !place.version && { label: 'Delete…', run: () => remove([entry]), danger: true },
       ]),
@@ -76,7 +79,9 @@ function entryTable(place, refresh) {
  * @param {AbortSignal} signal
  */
 export async function showDirectory(root, buttons, place, signal) {
-  const table = entryTable(place, () => refresh())
+  let versioned = false
+  const probe = place.remote ? undefined : readObjectVersions(place.source, '', signal).catch(() => undefined) // The listing reports errors.
+  const table = entryTable(place, () => refresh(), () => versioned)
   const notice = h('p', { class: 'banner warn', hidden: true })
   const listing = card(notice, table.element)
   root.append(listing)
@@ -85,6 +90,7 @@ export async function showDirectory(root, buttons, place, signal) {
   const load = async () => {
     try {
       const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?list`, signal)
+      versioned = !!(await probe)?.versioning
       table.setRows(entries)
       notice.textContent = `Only ${maxEntries.toLocaleString('en')} entries of this directory are shown.`
       notice.hidden = !truncated
