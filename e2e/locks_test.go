@@ -28,7 +28,7 @@ func TestCommandsRespectLocks(t *testing.T) {
 	for command, want := range map[string]string{
 		"rm disk@gold": "is locked", "rm --now --yes disk": "is locked", "unprotect disk@gold": "is locked", "protect disk@gold --until 1d": "is locked",
 		"set disk --redundancy replicas=1": "holds locks", "protect disk@gold --until soon": "not a time",
-		"rbd snap unprotect disk@gold": "is locked", "rbd snap rm disk@gold": "protected", "rbd snap rm disk@gold --force": "is locked", "rbd rm disk": "snapshots",
+		"rbd snap unprotect disk@gold": "a lock", "rbd snap rm disk@gold": "protected", "rbd snap rm disk@gold --force": "a lock", "rbd rm disk": "snapshots",
 		"restore disk --at 1d": "or before", "restore disk@gold --at now": "names a version",
 	} {
 		if r := s.try(strings.Fields(command)...); r.code == 0 || !strings.Contains(r.err, want) {

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -363,4 +364,29 @@ func testScheduleLocksAndSkips(t *testing.T) {
 	if off, err := b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "volume"}); err != nil || off.Lock != nil || off.SkipUnchanged {
 		t.Errorf("without a schedule: %v, %v", off, err)
 	}
+}
+
+// A call can only rotate to a key that is in the server's file.
+func TestLockOutlastsAKeyRotation(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testLockOutlastsAKeyRotation)
+}
+
+func testLockOutlastsAKeyRotation(t *testing.T) {
+	keys := writeKeys(t, filepath.Join(t.TempDir(), "keys"), "old")
+	s := start(t, testConfig(t, testDir(t), "--key-file", keys), Options{})
+	eventually(t, "encryption is on", func() bool { return s.cat.State().Encryption.Key != "" })
+	createLocked(t, s, "v", time.Hour)
+	remote := remoteAdmin(t, s)
+	rotate := func() error { return errorOf(remote.Keys.RotateKey(t.Context(), &atollv1.RotateKeyRequest{})) }
+	want(t, rotate(), atoll.ErrInvalid)
+	writeKeys(t, keys, "new", "old")
+	noError(t, rotate())
+	mustStop(t, s)
+	writeKeys(t, keys, "new")
+	s = start(t, s.cfg, Options{})
+	defer mustStop(t, s)
+	wantFirstByte(t, s, "v@gold", 7)
+	wantLocked(t, errorOf(s.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "v", Now: true})))
 }

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -130,5 +131,17 @@ func TestFollowerKeepsLocks(t *testing.T) {
 		if capped := end.After(hour) && end.Before(time.Now().Add(2*time.Hour)); v.Name == "late" && !capped || v.Name != "late" && !end.Equal(hour) {
 			t.Errorf("version %q is locked until %v", v.Name, end)
 		}
+	}
+
+	t.Log("a resync discards the working state, and no locked version")
+	west.promote(true)
+	lock(west, west.snapshot("own", "d"), hour)
+	east.write("e")
+	west.demote()
+	west.ok(west.api.Mirrors.ResyncMirror(ctx, &atollv1.ResyncMirrorRequest{Name: "m"}))
+	west.sync()
+	locked := slices.DeleteFunc(west.versions("disk", false), func(v *atollv1.Version) bool { return v.LockedUntil == nil })
+	if len(locked) != 4 {
+		t.Errorf("the locked versions are %v", locked)
 	}
 }
