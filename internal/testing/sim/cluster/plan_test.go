@@ -183,6 +183,9 @@ func (w *world) createMediumWith(k *kind, redundancy string) (*medium, error) {
 		c, _ := dialS3(ctx, pick(w, w.gateways()...), name)
 		defer c.Close()
 		if _, err = c.(s3Connection).do(ctx, http.MethodPut, "", nil); err == nil {
+			err = c.(s3Connection).enableVersioning(ctx)
+		}
+		if err == nil {
 			_, err = call(w, w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
 		}
 	case database:

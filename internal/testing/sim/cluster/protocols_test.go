@@ -160,30 +160,37 @@ type s3Connection struct {
 	w         *world
 	bucket    string
 	transport *http.Transport
+	versions  map[int][]objectVersion
 }
 
 func dialS3(_ context.Context, at *machine, name string) (connection, error) {
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return at.net.Dial(ctx, addr) }
-	return s3Connection{at.w, strings.Replace(name, "@", "--at--", 1), &http.Transport{DialContext: dial}}, nil
+	return s3Connection{at.w, strings.Replace(name, "@", "--at--", 1), &http.Transport{DialContext: dial}, map[int][]objectVersion{}}, nil
 }
 
 func (c s3Connection) do(ctx context.Context, method, key string, body []byte) ([]byte, error) {
+	data, _, err := c.send(ctx, method, key, body)
+	return data, err
+}
+
+// send is do that also returns the ID of the version, if the bucket has versioning.
+func (c s3Connection) send(ctx context.Context, method, key string, body []byte) (data []byte, id string, err error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+s3Addr+"/"+c.bucket+"/"+key, bytes.NewReader(body))
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	r.Header.Set("X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD")
 	reply, err := c.transport.RoundTrip(signer.SignV4(*r, c.w.s3Key, c.w.s3Secret, "", "us-east-1"))
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	defer reply.Body.Close()
-	data, err := io.ReadAll(reply.Body)
+	data, err = io.ReadAll(reply.Body)
 	if reply.StatusCode >= 300 {
 		_, text, _ := bytes.Cut(data, []byte("<Error>"))
 		err = fmt.Errorf("%s: %s: %s", method, reply.Status, text)
 	}
-	return data, err
+	return data, reply.Header.Get("X-Amz-Version-Id"), err
 }
 
 func (c s3Connection) read(ctx context.Context, key, _ int) ([]int64, error) {
@@ -195,10 +202,18 @@ func (c s3Connection) read(ctx context.Context, key, _ int) ([]int64, error) {
 }
 
 func (c s3Connection) write(ctx context.Context, key, _ int, value int64) error {
-	if value == 0 {
-		return errorOf(c.do(ctx, http.MethodDelete, strconv.Itoa(key), nil))
+	if err := c.retireVersion(ctx, key); err != nil {
+		return err
 	}
-	return errorOf(c.do(ctx, http.MethodPut, strconv.Itoa(key), encode(key, value, itemSize(value))))
+	method, body := http.MethodDelete, []byte(nil)
+	if value != 0 {
+		method, body = http.MethodPut, encode(key, value, itemSize(value))
+	}
+	_, id, err := c.send(ctx, method, strconv.Itoa(key), body)
+	if err == nil && id != "" {
+		c.versions[key] = append(c.versions[key], objectVersion{id, value})
+	}
+	return err
 }
 
 func (c s3Connection) Close() error {
