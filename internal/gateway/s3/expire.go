@@ -74,7 +74,7 @@ func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (unfinis
 	if slices.ContainsFunc(b.Rules.Lifecycle, func(r lifecycleRule) bool { return r.Expiration != nil }) {
 		err = errors.Join(err, g.expireObjects(ctx, s, b, clock))
 	}
-	if s.versioned() && b.Rules.HasLifecycle() {
+	if s.versioned() && slices.ContainsFunc(b.Rules.Lifecycle, expiresVersions) {
 		err = errors.Join(err, g.expireVersions(ctx, s, b, clock))
 	}
 	return unfinished, cmp.Or(err, s.SaveArrival(), s.SyncObjects())

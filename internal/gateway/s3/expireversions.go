@@ -35,6 +35,11 @@ func (r *lifecycleRule) checkVersions() error {
 	return r.Noncurrent.Other.refuse("a lifecycle rule")
 }
 
+// expiresVersions reports whether a rule can make a noncurrent version or a delete marker due.
+func expiresVersions(r lifecycleRule) bool {
+	return r.Noncurrent != nil || r.Expiration != nil || r.Markers != nil && *r.Markers
+}
+
 // versionDue reports whether a noncurrent version, or a delete marker that hides nothing, has expired. newer counts
 // the noncurrent versions before it, and since is when it became noncurrent or a marker.
 func (r *Rules) versionDue(key string, o object, newer int, since int64, clock Clock) bool {
@@ -68,7 +73,8 @@ type versionExpiry struct {
 	versions, bytes int64
 }
 
-// expireVersions deletes the noncurrent versions and delete markers that are due. It leaves those that are locked.
+// expireVersions deletes the noncurrent versions and delete markers that are due. It leaves those that are locked,
+// and a marker between a mount's file and an older version.
 func (g *Gateway) expireVersions(ctx context.Context, s store, b Bucket, clock Clock) (err error) {
 	e := &versionExpiry{Gateway: g, store: s, bucket: b, clock: clock}
 	defer func() {
@@ -134,7 +140,7 @@ func (e *versionExpiry) version(ctx context.Context, key string, seen fs.Object,
 		return cmp.Or(err, errStop)
 	}
 	e.bucket = current
-	gone, err := e.store.DeleteVersion(ctx, seen.Sequence, fs.KeyTarget{Key: key, Allow: check})
+	gone, err := e.store.DeleteVersion(ctx, seen.Sequence, fs.KeyTarget{Key: key, Allow: check, SpareFile: true})
 	if err == errPrecondition || errors.Is(err, atoll.ErrDenied) {
 		return nil
 	}

@@ -3,6 +3,7 @@ package s3
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -75,11 +76,8 @@ func (s store) listVersions(ctx context.Context, l listing, after uint64) (list 
 		for i := 0; i < len(versions) && err == nil; i++ {
 			var o object
 			o, err = newObject(versions[i])
-			v := listedVersion{listed{key, o.quotedETag(), o.Size, o.Mtime}, o.versionID(), nullVersion, o.Marker, o.Latest}
-			if o.Sequence != 0 {
-				v.position = sequenceID(o.Sequence)
-			}
-			list = append(list, v)
+			position := sequenceID(cmp.Or(o.Sequence, math.MaxUint64)) // A mount's file comes before all versions.
+			list = append(list, listedVersion{listed{key, o.quotedETag(), o.Size, o.Mtime}, o.versionID(), position, o.Marker, o.Latest})
 		}
 		return err
 	}

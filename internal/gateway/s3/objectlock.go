@@ -91,8 +91,8 @@ func (q *request) lockNewBucket(b Bucket, isNew bool) (err error) {
 	switch {
 	case !q.asksForObjectLock() || !isNew && b.Rules.ObjectLock:
 		return nil
-	case !isNew:
-		return refuse(409, "BucketAlreadyOwnedByYou", "The bucket exists, without Object Lock.")
+	case !isNew: // The first try may have failed halfway, and many clients take BucketAlreadyOwnedByYou for success.
+		return refuse(409, "InvalidBucketState", "The bucket exists, without Object Lock. Enable versioning, and then configure Object Lock.")
 	}
 	if q.bucket, err = q.findBucket(q.bucketName); err != nil {
 		return err

@@ -242,3 +242,48 @@ func TestVersionsExpire(t *testing.T) {
 		t.Errorf("afterwards: %q, want a marker and %q", got, want)
 	}
 }
+
+func TestExpiryLeavesAMountsFileWritable(t *testing.T) {
+	g := newVersioned(t)
+	g.change(200, "PUT", "?lifecycle", "<L><Rule><Status>Enabled</Status><NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></L>")
+	g.change(200, "PUT", "k", "old")
+	marker := g.change(204, "DELETE", "k", "")
+	no(t, g.store.putEmpty(t.Context(), "k"))
+	file, err := g.store.Lookup(fs.Root, "k")
+	no(t, err)
+	for _, want := range [][]string{{"k null*", "k " + marker + "!"}, {"k null*"}} {
+		at := time.Now().Add(3 * day)
+		_, err := g.gateway.Expire(t.Context(), "alice", Clock{now: at, old: at})
+		no(t, err)
+		no(t, g.store.Write(t.Context(), file.Ino, []byte("x"), 0, false))
+		if got := g.versions(""); !slices.Equal(got, want) {
+			t.Errorf("the versions are %q, want %q", got, want)
+		}
+	}
+}
+
+func TestRulesThatExpireVersions(t *testing.T) {
+	for i, rule := range []lifecycleRule{{}, {Markers: new(false)}, {Markers: new(true)}, {Expiration: &expiration{}}, {Noncurrent: &noncurrentExpiration{}}} {
+		if got := expiresVersions(rule); got != (i >= 2) {
+			t.Errorf("rule %d expires versions: %v", i, got)
+		}
+	}
+}
+
+func TestListingContinuesAfterARemovedFile(t *testing.T) {
+	g := newVersioned(t)
+	no(t, g.store.putEmpty(t.Context(), "k"))
+	id, marker := g.change(200, "PUT", "k", ""), g.change(204, "DELETE", "k", "")
+	no(t, g.store.putEmpty(t.Context(), "k"))
+	var page struct{ NextVersionIdMarker string }
+	no(t, xml.Unmarshal(g.want(200, "", requestOf("alice", "GET", "/alice?versions&max-keys=1", "")).Body.Bytes(), &page))
+	no(t, g.store.Unlink(fs.Root, "k"))
+	got := g.versions("key-marker=k&version-id-marker=" + page.NextVersionIdMarker)
+	if want := []string{"k " + marker + "!*", "k " + id, "k null"}; !slices.Equal(got, want) {
+		t.Errorf("the next page is %q, want %q", got, want)
+	}
+}
+
+func TestExistingBucketDoesNotPassForALockedOne(t *testing.T) {
+	newGuarded(t).want(409, "InvalidBucketState", requestOf("alice", "PUT", "/alice", "", "X-Amz-Bucket-Object-Lock-Enabled", "true"))
+}

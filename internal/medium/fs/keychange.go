@@ -23,6 +23,9 @@ var (
 	errKeyChanged = fmt.Errorf("a mount keeps changing the key: %w", atoll.ErrBusy)
 	// errLinked says that a file with several names was to become a version.
 	errLinked = errors.New("the file has several names")
+	// errUnwritten says that a file was to become a version before a mount's data were written.
+	errUnwritten = errors.New("the file may have data in memory")
+	errAdoption  = fmt.Errorf("a mount's file would become a version: %w", atoll.ErrDenied)
 )
 
 // KeyTarget is a key that is to change.
@@ -34,16 +37,22 @@ type KeyTarget struct {
 	// Bypass overrides a retention in governance mode. Bypassed, unless nil, is set if that was needed.
 	Bypass   bool
 	Bypassed *bool
+	// SpareFile makes DeleteVersion return ErrDenied where it would turn a mount's file into a version.
+	SpareFile bool
 }
 
-func (t KeyTarget) allow(k *keyView, in, newest *inode) error {
+func (t KeyTarget) allow(k *keyChange, in, newest *inode) error {
 	switch {
 	case t.Allow == nil:
 		return nil
 	case in == nil:
 		return t.Allow(nil)
 	}
-	return t.Allow(new(k.describe(in, newest)))
+	o := k.describe(in, newest)
+	if c := k.copied; o.Ino == c.Ino && o.Stamp == c.Stamp && o.Size == c.Size && o.Mtime == k.original.Mtime {
+		o.Attr, o.Stamp, o.Label = k.original.Attr, k.original.Stamp, k.original.Label // A condition is about the file that the caller knew.
+	}
+	return t.Allow(&o)
 }
 
 func (t KeyTarget) noteBypass(bypassed bool) {
@@ -52,9 +61,16 @@ func (t KeyTarget) noteBypass(bypassed bool) {
 	}
 }
 
+// groundwork is what earlier tries of a change have done to the file at the key's path.
+type groundwork struct {
+	original, copied Object // A file with several names was replaced by a copy.
+	written          uint64 // This file's data were written.
+}
+
 // keyChange is a change under way. It has made all its checks when it calls begin.
 type keyChange struct {
 	*keyView
+	*groundwork
 	b       *batch
 	adopted uint64 // This file has become a version.
 	change  Change
@@ -79,7 +95,7 @@ func (c *Client) PutVersion(ctx context.Context, ino uint64, label string, lock 
 		if in != nil && (!in.temp || !in.orphan || in.rec.Sequence != 0) || lock != (ObjectLock{}) && !c.Versioning().ObjectLock {
 			return ErrInvalid
 		}
-		if err := cmp.Or(k.checkPath(), k.checkReplacing(null), t.allow(k.keyView, k.current, nil)); err != nil {
+		if err := cmp.Or(k.checkPath(), t.allow(k, k.current, nil), k.checkReplacing(null)); err != nil {
 			return err
 		}
 		var kept *permissions
@@ -145,7 +161,7 @@ func (c *Client) affordEmpty() error {
 }
 
 // PutMarker makes a delete marker the latest version of a key. Allow gets the version that was the latest, if there
-// is one. A marker that hides an object needs no free space.
+// is one. A marker that hides an object needs no free space, unless that is a mount's file which must first be written or copied.
 func (c *Client) PutMarker(ctx context.Context, t KeyTarget) (o Object, err error) {
 	defer c.f.did(opRemove, time.Now())
 	errUnpaid, paid := errors.New("the marker hides nothing"), false
@@ -156,7 +172,7 @@ func (c *Client) PutMarker(ctx context.Context, t KeyTarget) (o Object, err erro
 			return err
 		}
 		latest := cmp.Or(k.current, newest)
-		if err := cmp.Or(k.checkReplacing(null), t.allow(k.keyView, latest, newest)); err != nil {
+		if err := cmp.Or(t.allow(k, latest, newest), k.checkReplacing(null)); err != nil {
 			return err
 		}
 		if k.current == nil && !paid {
@@ -203,9 +219,15 @@ func (c *Client) DeleteVersion(ctx context.Context, selector uint64, t KeyTarget
 		uncovers := next != nil && !next.rec.Marker
 		returns, adopts := uncovers && (k.current == nil || in == k.current), k.hasPlain() && (uncovers || in == k.current)
 		bypassed, err := k.f.permitDeletion(in.rec.Lock, t.Bypass)
-		err = cmp.Or(t.allow(k.keyView, in, top[0]), err)
-		if err == nil && (in == k.current || adopts) {
+		err = cmp.Or(t.allow(k, in, top[0]), err)
+		switch {
+		case err != nil:
+		case in == k.current:
 			err = k.checkCurrent()
+		case adopts && t.SpareFile:
+			err = errAdoption
+		case adopts:
+			err = k.checkKeeping()
 		}
 		if err == nil && returns {
 			err = k.checkPath()
@@ -247,7 +269,7 @@ func (c *Client) SetObjectLock(ctx context.Context, selector uint64, t KeyTarget
 			lock, bypassed, err = k.f.permitChange(in.rec.Lock, lock, t.Bypass)
 		}
 		if err == nil && in.rec.Sequence == 0 {
-			err = k.checkCurrent()
+			err = k.checkKeeping()
 		}
 		if err != nil {
 			return err
@@ -273,16 +295,20 @@ func (c *Client) changeKey(ctx context.Context, key string, change func(*keyChan
 	if c.Versioning().State == Unversioned {
 		return ErrUnsupported
 	}
+	var done groundwork
 	for range maxKeyRaces {
 		dir, name, err := c.f.parentOf(key)
 		if err != nil {
 			return err
 		}
-		adopted, err := c.tryChange(key, dir, name, change)
-		if err == errLinked {
-			err = cmp.Or(c.separate(ctx, dir, name), errKeyChanged)
+		adopted, err := c.tryChange(key, dir, name, &done, change)
+		switch err {
+		case errLinked:
+			err = cmp.Or(c.separate(ctx, dir, name, &done), errKeyChanged)
+		case errUnwritten:
+			err = cmp.Or(c.writeVersion(ctx, done.written), errKeyChanged)
 		}
-		if err == nil && adopted != 0 {
+		if err == nil && adopted != 0 { // A mount may have written more meanwhile.
 			err = c.writeVersion(ctx, adopted)
 		}
 		if err != errKeyChanged {
@@ -292,7 +318,7 @@ func (c *Client) changeKey(ctx context.Context, key string, change func(*keyChan
 	return errKeyChanged
 }
 
-func (c *Client) tryChange(key string, dir uint64, name string, change func(*keyChange) error) (adopted uint64, err error) {
+func (c *Client) tryChange(key string, dir uint64, name string, done *groundwork, change func(*keyChange) error) (adopted uint64, err error) {
 	f := c.f
 	var seen []uint64
 	if dir != 0 {
@@ -308,12 +334,15 @@ func (c *Client) tryChange(key string, dir uint64, name string, change func(*key
 	}
 	defer c.end()
 	f.history.mu.Lock()
-	k := &keyChange{}
+	k := &keyChange{groundwork: done}
 	if k.keyView, err = f.viewKey(key, true); err == nil && k.dir != nil && (k.dir.ino != dir || k.isOtherFile(seen)) {
 		err = errKeyChanged // Mounts may have leases on what is there now.
 	}
 	if err == nil {
 		err = change(k)
+	}
+	if err == errUnwritten {
+		done.written = k.current.ino // The caller writes it next, or gives up.
 	}
 	if k.b != nil {
 		err = k.commit()
@@ -331,7 +360,7 @@ func (k *keyChange) isOtherFile(seen []uint64) bool {
 	return k.f.leases.used.Load() && k.at != nil && (seen == nil || seen[0] != k.at.ino)
 }
 
-// writeVersion writes what a mount has left in memory of a file that has become a version.
+// writeVersion writes what a mount has left in memory of a file that becomes a version.
 func (c *Client) writeVersion(ctx context.Context, ino uint64) error {
 	if err := c.Barrier(ctx, ino); err != ErrStale {
 		return err
@@ -340,7 +369,7 @@ func (c *Client) writeVersion(ctx context.Context, ino uint64) error {
 }
 
 // separate replaces a file that has several names by a copy, so that its other names stay writable.
-func (c *Client) separate(ctx context.Context, dir uint64, name string) error {
+func (c *Client) separate(ctx context.Context, dir uint64, name string, done *groundwork) error {
 	old, err := c.FindObject(dir, name)
 	if err != nil {
 		return failure(err)
@@ -357,13 +386,14 @@ func (c *Client) separate(ctx context.Context, dir uint64, name string) error {
 	if err := cmp.Or(err, c.KeepAttributes(old.Ino, a.Ino, false), c.RestoreObject(a.Ino, old)); err != nil {
 		return err
 	}
-	_, err = c.Publish(ctx, a.Ino, old.Label, Target{Dir: dir, Name: name, SkipTrash: true, Allow: func(now *Object) error {
+	copied, err := c.Publish(ctx, a.Ino, old.Label, Target{Dir: dir, Name: name, SkipTrash: true, Allow: func(now *Object) error {
 		if now == nil || now.Ino != old.Ino || now.Stamp != old.Stamp {
 			return errKeyChanged
 		}
 		return nil
 	}})
 	if err == nil {
+		done.original, done.copied = old, copied
 		_, err = c.SetAttr(ctx, a.Ino, Set{Fields: SetMtime, Mtime: old.Mtime})
 	}
 	if err == ErrPerm { // Another call has versioned the key. An immutable file is found out again.
@@ -419,9 +449,21 @@ func (k *keyChange) checkCurrent() error {
 	return nil
 }
 
+// checkKeeping is checkCurrent for an object that stays as a version, so a crash must not find it without its data.
+func (k *keyChange) checkKeeping() error {
+	err := k.checkCurrent()
+	if err == nil && k.hasPlain() && !k.isDir && k.current.ino != k.written {
+		return errUnwritten
+	}
+	return err
+}
+
 // checkReplacing returns nil if makeRoom may run.
 func (k *keyChange) checkReplacing(null *inode) error {
-	if in := k.choose(NullVersion, null); in != nil && k.suspended() {
+	if !k.suspended() {
+		return k.checkKeeping()
+	}
+	if in := k.choose(NullVersion, null); in != nil {
 		if _, err := k.f.permitDeletion(in.rec.Lock, false); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/clock"
 )
 
 // A bucket with versioning is a file system of format 4. The current version of a key is at the key's path. The other
@@ -151,16 +152,21 @@ type ObjectLock struct {
 	since int64 // Jumps of the clock after this time postpone the retention's end.
 }
 
+// end returns the date of the retention, postponed by the time that the cluster did not see pass.
+func (l ObjectLock) end(now clock.Reading) time.Time {
+	return now.Postponed(time.Unix(0, l.since), time.Unix(0, l.Until)).UTC()
+}
+
 // permit returns nil if a lock's retention has ended or is bypassed, and reports which.
 func (f *FS) permit(l ObjectLock, bypass bool) (bypassed bool, err error) {
-	until := time.Unix(0, l.Until).UTC()
+	now := f.opts.Clock.Read()
 	switch {
-	case l.Mode == 0 || f.opts.Clock.Read().Passed(time.Unix(0, l.since), until):
+	case l.Mode == 0 || now.Reached(l.end(now)):
 		return false, nil
 	case l.Mode == Governance && bypass:
 		return true, nil
 	}
-	return false, fmt.Errorf("the version is locked in %s mode until %s: %w", l.Mode, until.Format(time.RFC3339), atoll.ErrDenied)
+	return false, fmt.Errorf("the version is locked in %s mode until %s: %w", l.Mode, l.end(now).Format(time.RFC3339), atoll.ErrDenied)
 }
 
 // permitDeletion is permit that also respects a legal hold.
@@ -177,6 +183,9 @@ func (f *FS) permitChange(old, l ObjectLock, bypass bool) (_ ObjectLock, bypasse
 	running := bypassed || err != nil
 	if l.Mode == old.Mode && l.Until >= old.Until && (running || l.Until == old.Until) {
 		l.since = old.since
+		if now := f.opts.Clock.Read(); l.Until > old.Until && !time.Unix(0, l.Until).Before(old.end(now)) {
+			l.since = now.Now.UnixNano() // The new date covers the earlier jumps.
+		}
 		return l, false, nil
 	}
 	l.since = f.opts.Clock.Now().UnixNano()

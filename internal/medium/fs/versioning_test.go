@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/clock"
 )
 
 func setState(t *testing.T, u *Client, state VersioningState, lock bool) {
@@ -238,6 +240,73 @@ func TestObjectLock(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		no(t, remove("compliance", false))
+	})
+}
+
+func TestRetentionAndJumpsOfTheClock(t *testing.T) {
+	const day = 24 * time.Hour
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	at := func(days time.Duration) int64 { return now.Add(days * day).UnixNano() }
+	f := &FS{opts: Options{Clock: clock.New(func() time.Time { return now })}}
+	f.opts.Clock.SetRecord(clock.Record{Time: now, Jumps: []clock.Jump{{From: now.Add(-100 * day), To: now}}})
+
+	// Restored metadata are older than the lock, so the jump begins before it.
+	old := ObjectLock{Mode: Compliance, since: at(-99), Until: at(-89)}
+	if _, err := f.permit(old, true); !errors.Is(err, atoll.ErrDenied) || !strings.Contains(err.Error(), "until 2030-01-11T") {
+		t.Errorf("a retention of ten days within a jump: %v", err)
+	}
+	for until, want := range map[int64]int64{at(-89): at(10), at(5): at(104), at(10): at(10), at(20): at(20)} {
+		l, _, err := f.permitChange(old, ObjectLock{Mode: Compliance, Until: until}, false)
+		if end := l.end(f.opts.Clock.Read()); err != nil || l.Until != until || end.UnixNano() != want {
+			t.Errorf("an extension until %v ends on %v, want %v: %v", time.Unix(0, until), end, time.Unix(0, want), err)
+		}
+	}
+}
+
+func TestConditionSeesTheFileWithSeveralNames(t *testing.T) {
+	inBubble(t, func(t *testing.T, u *Client, _ func() *Client) {
+		setState(t, u, VersioningEnabled, false)
+		ino := made(t, u, Root, "k", modeReg, 10)
+		_, err := u.Link(ino, Root, "other")
+		no(t, err)
+		known, err := u.Object(ino)
+		no(t, err)
+		time.Sleep(time.Second)
+		errRefused := errors.New("refused")
+		refuse := KeyTarget{Key: "k", Allow: func(*Object) error { return errRefused }}
+		temp, err := u.Temp(Root, Make{})
+		no(t, err)
+		_, errPut := u.PutVersion(t.Context(), temp.Ino, "", ObjectLock{}, refuse)
+		u.Forget(temp.Ino, 1)
+		_, errMarker := u.PutMarker(t.Context(), refuse)
+		if a, err := u.Lookup(Root, "k"); errPut != errRefused || errMarker != errRefused || err != nil || a.Ino != ino {
+			t.Errorf("after %v and %v the key is inode %d, want %d: %v", errPut, errMarker, a.Ino, ino, err)
+		}
+		_, err = u.PutMarker(t.Context(), KeyTarget{Key: "k", Allow: func(o *Object) error {
+			if o.Ino != ino || o.Btime != known.Btime || o.Ctime != known.Ctime || o.Stamp != known.Stamp {
+				return fmt.Errorf("the condition sees %+v, want %+v", *o, known)
+			}
+			return nil
+		}})
+		no(t, errors.Join(err, u.Write(t.Context(), ino, []byte("x"), 0, false), u.f.Sync(t.Context())))
+	})
+}
+
+func TestUnwrittenFileBecomesNoVersion(t *testing.T) {
+	inBubble(t, func(t *testing.T, u *Client, _ func() *Client) {
+		setState(t, u, VersioningEnabled, false)
+		in, err := u.f.get(made(t, u, Root, "k", modeReg, 3*pageSize))
+		no(t, err)
+		no(t, in.token(t.Context())) // Nobody else can write the data out now.
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err = u.PutMarker(ctx, KeyTarget{Key: "k"})
+		<-in.flushing
+		u.f.put(in)
+		if _, got := versionsOf(t, u, "k"); err == nil || len(got) != 1 || got[0].Sequence != 0 {
+			t.Errorf("after the error %v the key has %+v", err, got)
+		}
+		no(t, u.f.Sync(t.Context()))
 	})
 }
 
