@@ -158,6 +158,7 @@ func (f failure) err() error {
 		for _, e := range []error{
 			fs.ErrNotExist, fs.ErrExist, fs.ErrNotDir, fs.ErrIsDir, fs.ErrNotEmpty, fs.ErrNameTooLong, fs.ErrTooManyLink, fs.ErrLoop, fs.ErrInvalid, fs.ErrPerm,
 			fs.ErrAccess, fs.ErrTooBig, fs.ErrNoAttr, fs.ErrAttrTooBig, fs.ErrNoData, fs.ErrStale, fs.ErrReadOnly, fs.ErrNoSpace, fs.ErrQuota, fs.ErrUnsupported,
+			fs.ErrCrossDevice,
 		} {
 			if fs.Errno(e) == f.Errno {
 				return e
