@@ -145,7 +145,7 @@ func (r *PageReader) Close() (err error) {
 // LayoutOf returns the layout of a medium's working state.
 func LayoutOf(cat *catalog.Catalog, rec catalog.Medium) Layout {
 	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: min(cat.State().Cluster.Level, catalog.LevelPages)}
-	if settings.HasVersionedPages(rec) {
+	if settings.HasVersionedPages(rec) || rec.HasObjectLock() { // A new bucket's flag precedes its pages.
 		l.Level = catalog.LevelObjectVersions
 	} else if settings.HasBucketPages(rec) {
 		l.Level = catalog.LevelS3

@@ -24,6 +24,7 @@ func (c *cluster) lockedBucket(t *testing.T, name string) client {
 	b := c.alice
 	b.t, b.bucket = t, name
 	b.want(200, "PUT", "", "", "X-Amz-Bucket-Object-Lock-Enabled", "true")
+	wantEqual(t, "the level of an unused bucket's copies", ingest.LayoutOf(c.primary.Env().Catalog, c.record(t, name)).Level, catalog.LevelObjectVersions)
 	b.at(c.primary).want(200, "GET", "?object-lock", "")
 	return b
 }
