@@ -157,6 +157,7 @@ type Medium struct {
 		lastNumber uint64          // highest version number given out
 		moving     []atoll.Ordinal // from where on the compactions that run write to bulk segments
 		copied     []*copied       // compactions that wait for a manifest
+		locking    []uint64        // Lock is at work on these versions, so they cannot be deleted.
 		isLost     bool
 		shown      shown // in the gauges
 	}
