@@ -65,12 +65,20 @@ func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 	if err != nil || c.src == nil {
 		return err
 	}
-	if st := c.o.State(); c.src.applyMarks(c.tenure(), c.o.ID(), &st) {
-		if err := c.edit(ctx, func(st *medium.State) { c.src.applyMarks(c.tenure(), c.o.ID(), st) }); err != nil {
+	if st := c.o.State(); c.applyMarks(&st) {
+		if err := c.edit(ctx, func(st *medium.State) { c.applyMarks(st) }); err != nil {
 			return err
 		}
 	}
 	return c.followLocks(ctx)
+}
+
+func (c *versionCopier) canLock() bool {
+	return c.g.cat.State().Cluster.Level >= catalog.LevelLockedVersions
+}
+
+func (c *versionCopier) applyMarks(st *medium.State) (changed bool) {
+	return c.src.applyMarks(c.tenure(), c.o.ID(), c.canLock(), st)
 }
 
 // followLocks locks the versions here for as long as the source does, but no longer than this cluster's cap allows.
@@ -78,7 +86,7 @@ func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 func (c *versionCopier) followLocks(ctx context.Context) error {
 	st, now := c.g.cat.State(), c.g.cat.Clock().Now()
 	wanted := c.src.longerLocks(c.o.ID(), c.o.State(), now, now.Add(st.LongestLock()))
-	if len(wanted) == 0 || st.Cluster.Level < catalog.LevelLockedVersions {
+	if len(wanted) == 0 || !c.canLock() {
 		return nil
 	}
 	if err := c.o.Volume().Settled(ctx); err != nil {
@@ -236,7 +244,7 @@ func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (do
 		err = c.edit(ctx, func(st *medium.State) {
 			if made := st.Find(number); made != nil {
 				made.Flags, made.Props = made.Flags&^medium.FlagInternal, copyProps(v)
-				c.src.applyMarks(c.tenure(), c.o.ID(), st)
+				c.applyMarks(st)
 			}
 		})
 		if err == nil {

@@ -33,6 +33,9 @@ const (
 	PropProtected = propPrefix + "protected"
 )
 
+// renewalPart is the fraction of the cluster's cap after which a capped lock is renewed.
+const renewalPart = 24
+
 // mediaList returns the value of propMedia.
 func mediaList(m catalog.Mirror) string {
 	ids := make([]string, len(m.Media))
@@ -168,7 +171,10 @@ func copyProps(v *atollv1.Version) map[string]string {
 
 // applyMarks gives the versions that both clusters have the source's names, memos, protection and release.
 // It reports whether it has changed st. It replaces properties, and does not change them in place.
-func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *medium.State) (changed bool) {
+//
+// The source lists a locked version as protected. If this cluster can lock the copy, its protection stays as it
+// is until the source's lock ends, because after a promotion nothing would end it.
+func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, canLock bool, st *medium.State) (changed bool) {
 	names := map[string]bool{}
 	var own []*medium.Version
 	release := st.Release
@@ -185,7 +191,9 @@ func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *mediu
 		changed = changed || v.Name != theirs.Name || v.Memo != theirs.Memo
 		v.Name, v.Memo, names[theirs.Name] = theirs.Name, theirs.Memo, true
 		changed = setProp(v, propShared, tenure) || changed
-		changed = followProtection(v, theirs.Protected) || changed
+		if theirs.LockedUntil == nil || !canLock {
+			changed = followProtection(v, theirs.Protected) || changed
+		}
 		if theirs.Release {
 			st.Release = v.Number
 		}
@@ -200,12 +208,16 @@ func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *mediu
 }
 
 // longerLocks maps the numbers of the versions that the source has locked for longer to the end of that lock, or to limit.
+// The limit moves on with the time, so a lock is renewed to it only once that gains a renewalPart of its length.
 func (src sourceVersions) longerLocks(id atoll.MediumID, st medium.State, now, limit time.Time) map[uint64]time.Time {
 	ends := map[uint64]time.Time{}
 	for i := range st.Versions {
 		v := &st.Versions[i]
 		end := src[localID(id, v)].GetLockedUntil().AsTime()
 		if end.After(limit) {
+			if limit.Sub(v.Lock().Until) < limit.Sub(now)/renewalPart {
+				continue
+			}
 			end = limit
 		}
 		if !v.Hidden() && end.After(now) && end.After(v.Lock().Until) {

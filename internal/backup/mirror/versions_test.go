@@ -4,6 +4,9 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -60,5 +63,50 @@ func TestRemovedVersions(t *testing.T) {
 	}}
 	if got := (sourceVersions{}).removed("this", 7, st); !slices.Equal(got, []uint64{3, 5}) {
 		t.Errorf("it deletes %v, want 3 and 5", got)
+	}
+}
+
+// lockedAtSource returns a follower's state with one version, and a source that has locked it.
+func lockedAtSource(until time.Time) (sourceVersions, medium.State) {
+	src := sourceVersions{"origin": {Protected: true, LockedUntil: timestamppb.New(until)}}
+	return src, medium.State{Versions: []medium.Version{{Number: 1, Props: map[string]string{propOrigin: "origin"}}}}
+}
+
+func TestLockDoesNotBecomeProtection(t *testing.T) {
+	src, st := lockedAtSource(time.Now().Add(time.Hour))
+	protects := func(canLock bool) bool {
+		src.applyMarks("tenure", 1, canLock, &st)
+		return st.Versions[0].Flags&medium.FlagProtected != 0
+	}
+	if protects(true) {
+		t.Error("a copy that can be locked is protected")
+	}
+	if !protects(false) {
+		t.Error("a copy that cannot be locked is not protected")
+	}
+	if !protects(true) {
+		t.Error("a lock ends the protection of a copy")
+	}
+	src["origin"].LockedUntil, st.Versions[0].Flags = nil, 0
+	if !protects(true) {
+		t.Error("the source's protection does not arrive after its lock")
+	}
+}
+
+func TestCappedLockIsRenewedSeldom(t *testing.T) {
+	const longest = 24 * time.Hour
+	began := time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
+	src, st := lockedAtSource(began.AddDate(1, 0, 0))
+	renews := func(after time.Duration) bool {
+		limit := began.Add(after + longest)
+		return src.longerLocks(1, st, began.Add(after), limit)[1].Equal(limit)
+	}
+	if !renews(0) {
+		t.Error("a new copy is not locked up to the cap")
+	}
+	st.Versions[0].Flags = medium.FlagLocked
+	st.Versions[0].Props[medium.PropLock] = "2026-01-05T00:00:00Z 2026-01-06T00:00:00Z"
+	if early, late := renews(59*time.Minute), renews(time.Hour); early || !late {
+		t.Errorf("renewed after 59 minutes: %v, and after an hour: %v", early, late)
 	}
 }
