@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -40,4 +41,10 @@ func TestCommandsRespectLocks(t *testing.T) {
 	s.atoll("trash", "purge", "--all", "--yes")
 	s.atoll("trash", "restore", "disk")
 	s.atoll("restore", "disk@gold", "--discard")
+
+	exported := filepath.Join(t.TempDir(), "disk.rbd")
+	s.atoll("rbd", "export", "--export-format", "2", "disk", exported)
+	s.atoll("rbd", "import", "--export-format", "2", exported, "copy")
+	s.atoll("rbd", "snap", "rm", "copy@gold") // The lock has not become a protection.
+	s.atoll("rbd", "snap", "protect", "disk@gold")
 }

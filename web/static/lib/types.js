@@ -81,6 +81,7 @@
  * @property {boolean} [last]
  * @property {boolean} [release]
  * @property {boolean} [protected]
+ * @property {string} [lockedUntil]
  * @property {boolean} [deleting]
  * @property {boolean} [internal]
  * @property {string[]} [children]

@@ -1,6 +1,6 @@
 // The tree of a medium's current state, versions and clones.
 import { h } from '../../lib/dom.js'
-import { bytes, plural } from '../../lib/format.js'
+import { bytes, dateTime, plural } from '../../lib/format.js'
 import { filesLink, keysLink, mediumLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { Table } from '../../lib/table.js'
@@ -71,7 +71,7 @@ function nameCell(medium, { type, version, clone }) {
     version.name && h('b', {}, version.name),
     version.last && [' ', pill('last', 'accent')],
     version.release && [' ', pill('release', 'ok')],
-    version.protected && [' ', pill('protected', 'warn')],
+    version.protected && [' ', pill(version.lockedUntil ? `locked until ${dateTime(version.lockedUntil)}` : 'protected', 'warn')],
     h('div', { class: 'soft narrow' }, when(version.time)),
     version.memo && h('div', { class: 'soft' }, version.memo),
   ]
@@ -96,7 +96,7 @@ function actionsCell({ name, kind, granted }, version, edit) {
       { label: 'Clone…', run: act(actions.clone) },
       { label: 'Edit…', run: act(actions.describe) },
       !version.release && { label: 'Make it the release', run: act(actions.release) },
-      { label: version.protected ? 'Unprotect' : 'Protect', run: act(actions.toggleProtection) },
+      !version.lockedUntil && { label: version.protected ? 'Unprotect' : 'Protect', run: act(actions.toggleProtection) },
       !version.protected && { label: 'Delete…', run: act(actions.remove), danger: true },
     ]),
   ]
