@@ -275,8 +275,83 @@ func testLocksNeedTheServersMachine(t *testing.T) {
 	eventually(t, "the loss is known", func() bool { _, lost := controller.LossOf(s.cat.State(), id); return lost })
 	remove := &atollv1.DeleteVolumeRequest{Name: "v", Now: true}
 	wantLocked(t, errorOf(remote.Volumes.DeleteVolume(ctx, remove)))
+	must(local.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true, DryRun: true}))
 	must(local.Volumes.DeleteVolume(ctx, remove))
 	wantEvent(t, s, "locks lifted")
+}
+
+func TestRefusedDeletionKeepsLocks(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testRefusedDeletionKeepsLocks)
+}
+
+func testRefusedDeletionKeepsLocks(t *testing.T) {
+	s := start(t, testConfig(t, testDir(t), "--trash-keep", "0"), Options{})
+	defer mustStop(t, s)
+	local, ctx, must := client(t, s), t.Context(), succeeds(t)
+	id := createLocked(t, s, "v", time.Hour)
+	must(s.control.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: "v@gold", Protected: new(true)}))
+	wantRefusal := func(remove func() error) {
+		t.Helper()
+		eventually(t, "the protection refuses it", func() bool { // The search for lost data clears a defect without a real loss.
+			must(nil, s.cat.SetDefect(ctx, catalog.DefectKey{Medium: id, Code: catalog.DefectLost}, catalog.Defect{Name: "v"}))
+			err := remove()
+			want(t, err, atoll.ErrBusy)
+			return err == nil || strings.Contains(err.Error(), "is protected")
+		})
+		rec, err := s.cat.Medium(ctx, id)
+		must(nil, err)
+		wantLocked(t, s.cat.RefuseLocked(rec))
+	}
+	wantRefusal(func() error {
+		return errorOf(local.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true}))
+	})
+	must(local.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v"})) // A locked medium goes to the trash in spite of trash-keep.
+	wantRefusal(func() error { return errorOf(local.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: id.String()})) })
+}
+
+func TestRestoredScheduleLocksNothing(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testRestoredScheduleLocksNothing)
+}
+
+func testRestoredScheduleLocksNothing(t *testing.T) {
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	b, ctx, must := s.control, t.Context(), succeeds(t)
+	createWithByte(t, s, "v", 7)
+	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "every=1m:9", Lock: durationpb.New(14 * 24 * time.Hour)}))
+	copyToVault(t, s, "v")
+	started, err := b.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: "drill"})
+	must(nil, err)
+	if notes := strings.Join(started.Notes, "\n"); !strings.Contains(notes, "atoll schedule drill --lock 336h") {
+		t.Errorf("the notes are %q", notes)
+	}
+	eventually(t, "the schedule has made a version", func() bool {
+		list, _ := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "drill"})
+		return slices.ContainsFunc(list.GetVersions(), func(v *atollv1.Version) bool { return v.Properties[maintenance.PropMadeBy] != "" })
+	})
+	if drill, err := b.Volume(ctx, "drill", false); err != nil || drill.ScheduleLock != nil || drill.LockedUntil != nil {
+		t.Errorf("the restored volume is %v, %v", drill, err)
+	}
+}
+
+// Going back to a locked version needs a server's machine only if it discards the damaged state.
+func TestLockedVersionOfDamagedMedium(t *testing.T) {
+	runWithDamage(t, func(t *testing.T, r *damageRig) {
+		createLocked(t, r.Server, "v", time.Hour)
+		r.close("v")
+		r.write("v", 2, 3)
+		sealed := r.close("v").Sealed
+		r.whileStopped(func() { r.remove(sealed[len(sealed)-1].Seg) })
+		remote := remoteAdmin(t, r.Server)
+		want(t, errorOf(remote.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "v@gold"})), atoll.ErrDenied)
+		succeeds(t)(remote.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "v@gold", Backup: true}))
+		r.wantBlocks("v", "7000")
+		wantLocked(t, errorOf(remote.Versions.DeleteVersion(t.Context(), &atollv1.DeleteVersionRequest{Name: "v@gold"})))
+	})
 }
 
 // The backup knows one medium without its lock, and the other not at all.
@@ -361,6 +436,9 @@ func testScheduleLocksAndSkips(t *testing.T) {
 	redis.want("+OK", "SET k v")
 	time.Sleep(2 * time.Minute)
 	wantCounts("7 3 2 2 2")
+	must(files.At(client(t, s).Do, "fs").SetTrash(ctx, 2))
+	time.Sleep(time.Minute)
+	wantCounts("8 3 2 3 2")
 	if off, err := b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "volume"}); err != nil || off.Lock != nil || off.SkipUnchanged {
 		t.Errorf("without a schedule: %v, %v", off, err)
 	}

@@ -307,6 +307,10 @@ func testUnclaimedSegments(t *testing.T) {
 	}
 	clienttest.CreateVersion(t, client(t, s), "gold", "junk")
 	ok(s.control.UpdateVersion(ctx, lockRequest("junk@gold", time.Hour)))
+	ok(s.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "plain", Name: "clone"}))
+	clienttest.CreateVersion(t, client(t, s), "gold", "clone")
+	ok(s.control.UpdateVersion(ctx, lockRequest("clone@gold", time.Hour)))
+	ids["clone"] = clienttest.MediumID(t, s, "clone").String()
 	lists := rosters(t, s, 7)
 	mustStop(t, s)
 	removeFiles(t, lists)
@@ -325,21 +329,25 @@ func testUnclaimedSegments(t *testing.T) {
 		}
 		return texts
 	}
-	eventually(t, "status names them", func() bool { return len(unclaimed()) == 3 })
+	eventually(t, "status names them", func() bool { return len(unclaimed()) == 4 })
 	if text := strings.Join(unclaimed(), "\n"); !strings.Contains(text, ids["plain"]) || !strings.Contains(text, `"plain"`) {
 		t.Errorf("status says:\n%s", text)
 	}
 	time.Sleep(virtualtest.Limit(30*time.Second, 0)) // The nodes evict what they can.
 
+	remote := remoteAdmin(t, s)
+	parent := &atollv1.DiscardSegmentsRequest{Id: ids["plain"]} // Only the log of its clone has a lock.
+	clienttest.WantError(t, clienttest.ErrorOf(remote.Cluster.DiscardSegments(ctx, parent)), atoll.ErrDenied)
 	clienttest.WantError(t, clienttest.ErrorOf(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "idle"})), atoll.ErrExist)
 	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "renamed"}))
+	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["clone"]}))
 	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["coded"]}))
 	clienttest.WantError(t, clienttest.ErrorOf(s.control.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: ids["coded"]})), atoll.ErrConflict)
 	discard := &atollv1.DiscardSegmentsRequest{Id: ids["junk"]} // Only its log knows of the lock.
-	clienttest.WantError(t, clienttest.ErrorOf(remoteAdmin(t, s).Cluster.DiscardSegments(ctx, discard)), atoll.ErrDenied)
+	clienttest.WantError(t, clienttest.ErrorOf(remote.Cluster.DiscardSegments(ctx, discard)), atoll.ErrDenied)
 	ok(client(t, s).Cluster.DiscardSegments(ctx, discard))
 	clienttest.WantError(t, clienttest.ErrorOf(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["junk"]})), atoll.ErrNotExist)
-	for _, name := range []string{"renamed", "coded"} {
+	for _, name := range []string{"renamed", "coded", "clone"} {
 		wantFilled(t, s, name, 1)
 	}
 	if left := unclaimed(); len(left) > 0 {

@@ -6,7 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
-// Same reports whether a file system still has the files and quotas of one of its versions. It compares the
+// Same reports whether a file system still has the files, quotas and trash setting of one of its versions. It compares the
 // inodes, since every change of a file or a directory sets a time in one. What a mount has not sent yet does not count.
 func Same(ctx context.Context, version, present *FS) (bool, error) {
 	if err := present.Sync(ctx); err != nil {
@@ -18,7 +18,7 @@ func Same(ctx context.Context, version, present *FS) (bool, error) {
 		}
 		defer f.exit()
 	}
-	for _, letter := range []byte{keyInode, keyQuota} {
+	for _, letter := range []byte{keyInode, keyQuota, keyTrash} {
 		same := true
 		err := pebblefs.Diff(ctx, version.index.DB, present.index.DB, letter, func(_, _, _ []byte) bool {
 			same = false

@@ -150,8 +150,8 @@ func copyToMembers(ctx context.Context, nodes *stream.Nodes, set catalog.Copyset
 }
 
 // Discard deletes the unclaimed segments of a medium from all nodes, and returns their bytes. It may be repeated.
-// If their log has the medium's record, allow gets that first and can refuse.
-func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID, allow func(catalog.Medium) error) (int64, error) {
+// If a locked version may need the segments, allow gets the reason first and can refuse.
+func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID, allow func(because string) error) (int64, error) {
 	copies, err := listUnclaimed(ctx, cat, nodes, id)
 	if err != nil {
 		return 0, err
@@ -163,17 +163,12 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 	if len(pins) > 0 {
 		return 0, fmt.Errorf("clones depend on it: %w", atoll.ErrBusy)
 	}
-	searching, cancel := progress.WithTimeout(ctx, stepLimit)
-	defer cancel()
-	progress.From(ctx).Step("searching the log", progress.Records, 0)
-	f, err := medium.Find(searching, nodes, id, 0, copies)
-	if err != nil && !errors.Is(err, medium.ErrDamagedLog) {
-		return 0, err
+	because, err := lockAtRisk(ctx, cat, nodes, id)
+	if err == nil && because != "" {
+		err = allow(because)
 	}
-	if f.Record != nil {
-		if err := allow(*f.Record); err != nil {
-			return 0, err
-		}
+	if err != nil {
+		return 0, err
 	}
 	progress.From(ctx).Step("deleting", progress.Replicas, int64(len(copies)))
 	for _, c := range copies {
@@ -186,6 +181,49 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 		}
 	}
 	return storedBytes(copies), cat.ClearDefect(ctx, unclaimedKey(id))
+}
+
+// lockAtRisk says why a locked version may need the unclaimed segments of a medium, and is empty if none can.
+// The catalog knows neither the medium nor its unclaimed clones, so their logs have to tell.
+func lockAtRisk(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID) (string, error) {
+	st, unclaimed := cat.State(), []atoll.MediumID{id}
+	for key := range st.Defects {
+		if key.Code == catalog.DefectUnclaimed && key.Medium != id {
+			unclaimed = append(unclaimed, key.Medium)
+		}
+	}
+	progress.From(ctx).Step("searching the log", progress.Records, 0)
+	for _, other := range unclaimed {
+		rec, damaged, err := loggedRecord(ctx, nodes, other)
+		switch {
+		case err != nil && other == id:
+			return "", err
+		case err == nil && other != id && !slices.ContainsFunc(rec.Ancestors, func(a catalog.Ancestor) bool { return a.Medium == id }):
+		case rec.HoldsLocks(cat.Clock().Read()):
+			return fmt.Sprintf("%q holds locks", rec.Name), nil
+		case (damaged || err != nil) && st.Cluster.Level >= catalog.LevelLockedVersions:
+			return fmt.Sprintf("the log of medium %v cannot be read in full and may have a lock", other), nil
+		}
+	}
+	return "", nil
+}
+
+// loggedRecord returns the newest readable record in a medium's log, which is zero if there is none.
+func loggedRecord(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID) (rec catalog.Medium, damaged bool, err error) {
+	ctx, cancel := progress.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	copies, err := nodes.List(ctx, id)
+	if err != nil || len(copies) == 0 {
+		return rec, false, err
+	}
+	f, err := medium.Find(ctx, nodes, id, 0, copies)
+	if f.Record != nil {
+		rec = *f.Record
+	}
+	if errors.Is(err, medium.ErrDamagedLog) {
+		return rec, true, nil
+	}
+	return rec, false, err
 }
 
 // listUnclaimed returns all replicas of a medium that has no record.

@@ -95,15 +95,19 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 	props := map[string]string{PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
 	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", props)
 	groups := b.groups(w.cat.State().Cluster, versions)
-	specs := make([]string, len(members))
+	specs, unlocked := make([]string, len(members)), make([]error, len(members))
 	for i, s := range members {
 		if failures[i] == nil {
-			failures[i] = w.lock(ctx, versions[i], now, settings.Of(s.medium).ScheduleLock, 0)
-		}
-		if failures[i] == nil {
+			unlocked[i] = w.lock(ctx, s.Medium, versions[i], now, settings.Of(s.medium).ScheduleLock, 0)
 			failures[i] = w.wantCopies(ctx, s, versions[i].Number, groups)
 		}
-		if failures[i] == nil {
+		switch {
+		case failures[i] != nil:
+		case unlocked[i] != nil: // The period stays due, and retention thins the versions of its attempts.
+			var present catalog.Schedule
+			present, failures[i] = w.scheduleOf(ctx, s.Medium)
+			specs[i] = present.Spec
+		default:
 			specs[i], failures[i] = w.noteDone(ctx, s)
 		}
 	}
@@ -111,7 +115,7 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 		if failures[i] == nil && specs[i] == s.Spec { // A changed schedule may keep more.
 			failures[i] = w.thin(ctx, s.medium, s.rules, now)
 		}
-		errs = append(errs, scheduleError(s.Schedule, failures[i]))
+		errs = append(errs, scheduleError(s.Schedule, errors.Join(unlocked[i], failures[i])))
 	}
 	return errors.Join(errs...)
 }
@@ -123,13 +127,22 @@ func (w *Worker) noteDone(ctx context.Context, s dueSchedule) (string, error) {
 	if !errors.Is(err, atoll.ErrConflict) {
 		return s.Spec, err
 	}
-	all, err := w.cat.Schedules(ctx)
-	i := slices.IndexFunc(all, func(other catalog.Schedule) bool { return other.Medium == s.Medium })
-	if i < 0 {
+	present, err := w.scheduleOf(ctx, s.Medium)
+	if present.Spec == "" {
 		return "", err
 	}
-	_, err = w.cat.NoteSchedule(ctx, all[i], s.done, time.Time{})
-	return all[i].Spec, err
+	_, err = w.cat.NoteSchedule(ctx, present, s.done, time.Time{})
+	return present.Spec, err
+}
+
+// scheduleOf returns a medium's schedule, which is zero if it has none.
+func (w *Worker) scheduleOf(ctx context.Context, id atoll.MediumID) (catalog.Schedule, error) {
+	all, err := w.cat.Schedules(ctx)
+	i := slices.IndexFunc(all, func(s catalog.Schedule) bool { return s.Medium == id })
+	if i < 0 {
+		return catalog.Schedule{}, err
+	}
+	return all[i], nil
 }
 
 // groups returns the group that the versions form at each remote. A medium alone forms none.

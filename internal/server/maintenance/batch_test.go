@@ -2,6 +2,7 @@ package maintenance
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"testing"
@@ -19,7 +20,8 @@ import (
 type fakeVersions struct {
 	made    []*atollv1.Version
 	deleted int
-	during  func() // This runs while a version is made.
+	locks   []string // UpdateVersion was called with these names, and has failed.
+	during  func()   // This runs while a version is made.
 }
 
 func (f *fakeVersions) SnapshotAvailable(_ context.Context, _ []catalog.Medium, _ string, props map[string]string) ([]*atollv1.Version, []error) {
@@ -32,7 +34,8 @@ func (f *fakeVersions) ListVersions(context.Context, *atollv1.ListVersionsReques
 	return &atollv1.ListVersionsResponse{Versions: f.made}, nil
 }
 
-func (f *fakeVersions) UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
+func (f *fakeVersions) UpdateVersion(_ context.Context, r *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
+	f.locks = append(f.locks, r.Name)
 	return nil, atoll.ErrUnsupported
 }
 
@@ -72,6 +75,37 @@ func TestScheduleSetDuringRun(t *testing.T) {
 			t.Errorf("set to %q: %d versions made in two days, %d deleted", spec, len(versions.made), versions.deleted)
 		}
 	}
+}
+
+// The lock follows a medium that is renamed during its snapshot. While locks fail, the attempts are thinned.
+func TestFailingLockOfSchedule(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, cat := t.Context(), c.owner.Catalog
+		m := catalog.Medium{Name: "disk", Kind: catalog.KindVolume, Size: 1 << 20}
+		asked := settings.Of(m)
+		asked.Redundancy, asked.ScheduleLock = catalog.Policy{Replicas: 3}, time.Hour
+		c.must(settings.Create(&m, asked, nil))
+		m, err := cat.CreateMedium(ctx, m)
+		c.must(err)
+		c.must(cat.SetSchedule(ctx, m.ID, "daily=1"))
+		versions := &fakeVersions{}
+		versions.during = func() {
+			if m.Name == "disk" {
+				m, _, err = cat.RenameMedium(ctx, m, "renamed", catalog.RenameOptions{})
+				c.must(err)
+			}
+		}
+		w := &Worker{cat: cat, opts: Options{Versions: versions}}
+		for range 3 {
+			if err := w.RunSchedules(ctx, time.Now()); !errors.Is(err, atoll.ErrUnsupported) {
+				t.Errorf("the schedule reports %v", err)
+			}
+			time.Sleep(2 * retrySchedule)
+		}
+		if !slices.Equal(versions.locks, []string{"renamed@1", "renamed@2", "renamed@3"}) || versions.deleted != 1 {
+			t.Errorf("it has tried to lock %q, and deleted %d versions", versions.locks, versions.deleted)
+		}
+	})
 }
 
 // A second version in a period, as after a retry or a schedule that was ended and set again, takes no slot.

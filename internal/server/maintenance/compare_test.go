@@ -110,7 +110,7 @@ func TestAdoptWithoutRecord(t *testing.T) {
 		e.Add(segment.Record{Kind: medium.FirstKind, Key: 7}, nil, nil)
 		c.must(m.Append(ctx, catalog.Bulk, &e)) // This lane has no notes.
 		c.must(m.Close(ctx))
-		_, err := Discard(ctx, o.Catalog, o.Nodes, want.ID, func(catalog.Medium) error { return nil })
+		_, err := Discard(ctx, o.Catalog, o.Nodes, want.ID, func(string) error { return nil })
 		if !errors.Is(err, atoll.ErrConflict) {
 			t.Fatalf("discard a known medium: %v", err)
 		}
@@ -131,5 +131,37 @@ func TestAdoptWithoutRecord(t *testing.T) {
 			t.Fatalf("with a kind: %+v, %v", rec, err)
 		}
 		c.checkpoint(rec.ID)
+	})
+}
+
+// The part of the log that is missing may have had a lock.
+func TestDiscardOfDamagedLogIsGuarded(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, o := t.Context(), c.owner
+		id := o.Create("data", 32).ID
+		m := o.Open(id)
+		c.must(m.Replay(ctx, func(medium.Record) error { return nil }))
+		c.must(m.Checkpoint(ctx, m.Mark(ctx), nil))
+		c.must(m.Roll(ctx, catalog.Hot))
+		m.NoteRecord(ctx)
+		c.must(m.Close(ctx))
+		c.must(medium.Delete(ctx, o.Options(), id))
+		c.must(o.Catalog.RemoveMedium(ctx, id))
+		if because, err := lockAtRisk(ctx, o.Catalog, o.Nodes, id); because != "" || err != nil {
+			t.Fatalf("with the whole log: %q, %v", because, err)
+		}
+		copies, err := o.Nodes.List(ctx, id)
+		c.must(err)
+		for _, replica := range copies {
+			if replica.Seg.Ordinal == 1 { // It has the manifest.
+				c.must(o.Nodes.DeleteCopy(ctx, replica.Node, replica.Seg, replica.Epoch+1))
+			}
+		}
+		if _, err := Discard(ctx, o.Catalog, o.Nodes, id, func(string) error { return atoll.ErrDenied }); !errors.Is(err, atoll.ErrDenied) {
+			t.Errorf("if the guard refuses: %v", err)
+		}
+		if bytes, err := Discard(ctx, o.Catalog, o.Nodes, id, func(string) error { return nil }); bytes == 0 || err != nil {
+			t.Errorf("if the guard allows it: %d bytes, %v", bytes, err)
+		}
 	})
 }

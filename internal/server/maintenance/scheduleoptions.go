@@ -43,7 +43,7 @@ func (w *Worker) stillCurrent(ctx context.Context, s dueSchedule) *atollv1.Versi
 // skip ends a period without a new version. The lock of the current one is renewed, as a new one would have been locked.
 func (w *Worker) skip(ctx context.Context, s dueSchedule, current *atollv1.Version, now time.Time) error {
 	length := settings.Of(s.medium).ScheduleLock
-	if err := w.lock(ctx, current, now, length, length/renewalPart); err != nil {
+	if err := w.lock(ctx, s.Medium, current, now, length, length/renewalPart); err != nil {
 		return err
 	}
 	spec, err := w.noteDone(ctx, s)
@@ -55,7 +55,7 @@ func (w *Worker) skip(ctx context.Context, s dueSchedule, current *atollv1.Versi
 
 // lock makes sure that a version is locked for a length of time, which may be 0. If it has to extend the lock, it adds
 // extra. The cluster's cap shortens both, because it may have been lowered since the schedule was set.
-func (w *Worker) lock(ctx context.Context, v *atollv1.Version, now time.Time, length, extra time.Duration) error {
+func (w *Worker) lock(ctx context.Context, id atoll.MediumID, v *atollv1.Version, now time.Time, length, extra time.Duration) error {
 	st := w.cat.State()
 	if length == 0 || !v.LockedUntil.AsTime().Before(now.Add(min(length, st.LongestLock()))) {
 		return nil
@@ -63,7 +63,18 @@ func (w *Worker) lock(ctx context.Context, v *atollv1.Version, now time.Time, le
 	if err := st.RequireLevel(catalog.LevelLockedVersions, "a lock", atoll.ErrUnsupported); err != nil {
 		return err
 	}
+	// The request names the medium, and another one may have taken the name that it had at the snapshot.
+	rec, err := w.cat.Medium(ctx, id)
+	if err != nil {
+		return err
+	}
+	if rec.State != catalog.MediumLive {
+		return fmt.Errorf("lock version %d of %q: %w", v.Number, rec.Name, atoll.ErrNotExist)
+	}
 	until := w.cat.Clock().Now().Add(min(length+extra, st.LongestLock()))
-	_, err := w.opts.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: fmt.Sprintf("%s@%d", v.Medium, v.Number), LockUntil: timestamppb.New(until)})
+	locked, err := w.opts.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: fmt.Sprintf("%s@%d", rec.Name, v.Number), LockUntil: timestamppb.New(until)})
+	if err == nil && locked.MediumId != id.String() {
+		return fmt.Errorf("%q was renamed, and version %d of the medium that has its name now is locked instead: %w", rec.Name, v.Number, atoll.ErrConflict)
+	}
 	return err
 }

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -80,11 +81,21 @@ func (b *Backend) guardMedium(ctx context.Context, call string, rec catalog.Medi
 	return b.requireServerMachine(ctx, call, fmt.Sprintf("%q holds locks", rec.Name))
 }
 
-// unlockLost lets an operator on a server's machine delete a locked medium that has lost data, which would
-// otherwise keep the cluster critical until its locks end. It leaves every other medium locked.
+// mayUnlock reports whether an operator on a server's machine deletes a locked medium that has lost data, which
+// would otherwise keep the cluster critical until its locks end.
+func (b *Backend) mayUnlock(ctx context.Context, rec catalog.Medium) bool {
+	_, lost := b.cat.State().Defects[catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectLost}]
+	return lost && onServerMachine(ctx) && api.CallerOf(ctx).Root && b.cat.RefuseLocked(rec) != nil
+}
+
+// unlockLost lifts the locks of a medium in the trash if mayUnlock allows it. That cannot be undone, so it comes
+// directly before the purge, and first returns what else would refuse that.
 func (b *Backend) unlockLost(ctx context.Context, rec catalog.Medium) error {
-	if !onServerMachine(ctx) || !api.CallerOf(ctx).Root || b.cat.RefuseLocked(rec) == nil {
+	if !b.mayUnlock(ctx, rec) {
 		return nil
+	}
+	if err := cmp.Or(b.cat.State().Reconciled(), b.volumes.RefuseProtected(ctx, rec)); err != nil {
+		return err
 	}
 	unlocked, err := b.cat.UnlockLost(ctx, rec.ID)
 	if unlocked {

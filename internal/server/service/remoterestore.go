@@ -291,10 +291,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err := b.checkExclusive(asked.Exclusive); err != nil {
 		asked.Exclusive, notes = false, append(notes, fmt.Sprintf("%s is not exclusive here: the format level does not allow it", m.Name))
 	}
-	if asked.ScheduleLock != 0 {
-		if err := b.checkLockLength(asked.ScheduleLock); err != nil {
-			asked.ScheduleLock, notes = 0, append(notes, fmt.Sprintf("the schedule of %s locks nothing here: %v", m.Name, err))
-		}
+	if asked.ScheduleLock != 0 { // Nobody could delete the result of a drill.
+		command := fmt.Sprintf("atoll schedule %s --lock %s", m.Name, atoll.FormatDuration(asked.ScheduleLock))
+		asked.ScheduleLock, notes = 0, append(notes, fmt.Sprintf("the schedule of %s locks nothing here until you run %q", m.Name, command))
 	}
 	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
 	asked.Classes, notes = classes, append(notes, dropped...)

@@ -163,8 +163,10 @@ func (b *Backend) restoreUnopenable(ctx context.Context, rec catalog.Medium, spe
 	if err := checkRestoreSpec(rec, spec, v); err != nil {
 		return nil, err
 	}
-	if err := b.guardMedium(ctx, "RestoreVersion of a damaged medium", rec); err != nil { // It may fall back to an older manifest.
-		return nil, err
+	if !save { // The restore then does not wait for replicas that are down.
+		if err := b.guardMedium(ctx, "RestoreVersion that discards a damaged state", rec); err != nil {
+			return nil, err
+		}
 	}
 	done, err := b.volumes.RestoreUnopenable(ctx, rec, v.Number, undoVersion(rec, v, save))
 	if err != nil {

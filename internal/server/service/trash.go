@@ -63,7 +63,7 @@ func (b *Backend) noteProtection(ctx context.Context, rec catalog.Medium, note *
 
 // refusePurge returns what a purge of a medium would run into.
 func (b *Backend) refusePurge(ctx context.Context, rec catalog.Medium) error {
-	if err := b.cat.RefuseLocked(rec); err != nil {
+	if err := b.cat.RefuseLocked(rec); err != nil && !b.mayUnlock(ctx, rec) {
 		return api.WithHint(err, "it can go to the trash, where it stays until then")
 	}
 	return b.volumes.RefuseProtected(ctx, rec)
@@ -146,13 +146,13 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 }
 
 // deleteVolumeHere is DeleteVolume at the primary. The medium goes to the trash, unless TrashKeep is 0
-// or the caller asks for immediate deletion.
+// and it has no lock, or the caller asks for immediate deletion.
 func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
 	if r.Id != "" && r.Id != rec.ID.String() {
 		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", naming.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
 	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
-	purge := r.Now || b.opts.TrashKeep == 0
+	purge := r.Now || b.opts.TrashKeep == 0 && b.cat.RefuseLocked(rec) == nil
 	if r.DryRun {
 		if err := cmp.Or(b.refuseInMirror(rec), export.RequireDetached(rec)); err != nil {
 			return nil, err
@@ -170,13 +170,10 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 		}
 		return out, nil
 	}
-	note := b.trashNote("user", time.Time{})
-	if r.Now {
-		if err := b.unlockLost(ctx, rec); err != nil {
-			return nil, err
-		}
+	rec, err := b.discard(ctx, rec, b.trashNote("user", time.Time{}), purge)
+	if err == nil && r.Now {
+		err = b.unlockLost(ctx, rec)
 	}
-	rec, err := b.discard(ctx, rec, note, purge)
 	if err != nil {
 		return nil, err
 	}
@@ -299,9 +296,6 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		if err != nil {
 			return nil, err
 		}
-		if err := b.unlockLost(ctx, m); err != nil {
-			return nil, err
-		}
 		list = []catalog.Medium{m}
 	} else {
 		all, err := b.cat.Trashed(ctx, 0, 0)
@@ -315,7 +309,11 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 	progress.From(ctx).Step("deleting", progress.Media, int64(len(list)))
 	for _, m := range list {
 		progress.From(ctx).Add(progress.Media, 1)
-		if err := b.stopCheck(ctx, m); err != nil {
+		err := b.stopCheck(ctx, m)
+		if err == nil && r.Id != "" {
+			err = b.unlockLost(ctx, m)
+		}
+		if err != nil {
 			return nil, err
 		}
 		gone, err := b.volumes.Purge(ctx, m.ID)

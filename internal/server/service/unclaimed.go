@@ -63,8 +63,8 @@ func (b *Backend) DiscardSegments(ctx context.Context, r *atollv1.DiscardSegment
 	if err != nil {
 		return nil, err
 	}
-	bytes, err := maintenance.Discard(ctx, b.cat, b.volumes.MediumOptions().Nodes, id, func(logged catalog.Medium) error {
-		return b.guardMedium(ctx, "DiscardSegments", logged)
+	bytes, err := maintenance.Discard(ctx, b.cat, b.volumes.MediumOptions().Nodes, id, func(because string) error {
+		return b.requireServerMachine(ctx, "DiscardSegments", because)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("discard the segments of medium %v: %w", id, err)
