@@ -192,6 +192,11 @@ func lockAtRisk(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, 
 			unclaimed = append(unclaimed, key.Medium)
 		}
 	}
+	locked, err := cat.LockedMedia(ctx)
+	if err != nil {
+		return "", err
+	}
+	usesLocks := len(locked) > 0 || st.Overrides.MaxLock > 0 // Elsewhere, scripts go on discarding damaged logs.
 	progress.From(ctx).Step("searching the log", progress.Records, 0)
 	for _, other := range unclaimed {
 		rec, damaged, err := loggedRecord(ctx, nodes, other)
@@ -201,7 +206,7 @@ func lockAtRisk(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, 
 		case err == nil && other != id && !slices.ContainsFunc(rec.Ancestors, func(a catalog.Ancestor) bool { return a.Medium == id }):
 		case rec.HoldsLocks(cat.Clock().Read()):
 			return fmt.Sprintf("%q holds locks", rec.Name), nil
-		case (damaged || err != nil) && st.Cluster.Level >= catalog.LevelLockedVersions:
+		case (damaged || err != nil) && usesLocks:
 			return fmt.Sprintf("the log of medium %v cannot be read in full and may have a lock", other), nil
 		}
 	}

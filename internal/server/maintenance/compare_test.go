@@ -157,6 +157,14 @@ func TestDiscardOfDamagedLogIsGuarded(t *testing.T) {
 				c.must(o.Nodes.DeleteCopy(ctx, replica.Node, replica.Seg, replica.Epoch+1))
 			}
 		}
+		if because, err := lockAtRisk(ctx, o.Catalog, o.Nodes, id); because != "" || err != nil {
+			t.Fatalf("in a cluster without locks: %q, %v", because, err)
+		}
+		c.must(o.Catalog.ChangeOverrides(ctx, func(o *catalog.Overrides) error {
+			o.MaxLock = time.Hour
+			return nil
+		}))
+		time.Sleep(time.Second) // The catalog's state follows.
 		if _, err := Discard(ctx, o.Catalog, o.Nodes, id, func(string) error { return atoll.ErrDenied }); !errors.Is(err, atoll.ErrDenied) {
 			t.Errorf("if the guard refuses: %v", err)
 		}
