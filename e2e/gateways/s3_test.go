@@ -72,11 +72,12 @@ func (s3Driver) operations(_ *testing.T, at target) (all []operation) {
 	const object, part = "/" + valueFile, "?uploadId=1&partNumber=1"
 	for _, bucket := range []string{at.medium, at.medium + api.BucketVersionSeparator + "1"} {
 		for path, methods := range map[string]string{
-			"": "GET HEAD DELETE", "?versions": "GET", "?uploads": "GET", "?location": "GET", "?versioning": "GET", "?delete": "POST",
+			"": "GET HEAD DELETE", "?versions": "GET", "?uploads": "GET", "?location": "GET", "?versioning": "GET PUT", "?delete": "POST",
 			"?cors": "GET PUT DELETE", "?policy": "GET PUT DELETE", "?lifecycle": "GET PUT DELETE", "?tagging": "GET PUT DELETE",
 			"?acl": "GET PUT", "?publicAccessBlock": "GET PUT DELETE", "?policyStatus": "GET", object + "?acl": "GET PUT",
 			object: "GET HEAD PUT DELETE", object + "?tagging": "GET PUT DELETE", object + "?attributes": "GET",
 			object + "?uploads": "POST", object + "?uploadId=1": "GET POST DELETE", object + part: "PUT",
+			"?object-lock": "GET PUT", object + "?retention": "GET PUT", object + "?legal-hold": "GET PUT", object + "?versionId=null": "GET HEAD DELETE",
 		} {
 			for _, method := range strings.Fields(methods) {
 				add(false, method, bucket+path)
