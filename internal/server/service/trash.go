@@ -170,6 +170,11 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 		}
 		return out, nil
 	}
+	if r.Now && rec.HasObjectLock() { // Object Lock refuses the trash too, so it has to go first.
+		if err := b.unlockLost(ctx, rec); err != nil {
+			return nil, err
+		}
+	}
 	rec, err := b.discard(ctx, rec, b.trashNote("user", time.Time{}), purge)
 	if err == nil && r.Now {
 		err = b.unlockLost(ctx, rec)
