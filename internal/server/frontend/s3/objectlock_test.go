@@ -116,6 +116,23 @@ func TestObjectLockOutlastsCredentials(t *testing.T) {
 	})
 }
 
+func TestOperatorRemovesLostBucketWithObjectLock(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		c, ctx := startCluster(t), t.Context()
+		c.lockedBucket(t, "backups").putLocked("k", "COMPLIANCE")
+		remove := &atollv1.DeleteVolumeRequest{Name: "backups", Now: true}
+		wantLocked(t)(c.root.Volumes.DeleteVolume(ctx, remove))
+		lost := catalog.DefectKey{Medium: c.record(t, "backups").ID, Code: catalog.DefectLost}
+		clienttest.Eventually(t, "the bucket is removed", func() bool { // The search for lost data clears a defect without a real loss.
+			noError(t, c.primary.Env().Catalog.SetDefect(ctx, lost, catalog.Defect{Name: "backups"}))
+			_, err := c.root.Volumes.DeleteVolume(ctx, remove)
+			return err == nil
+		})
+	})
+}
+
 func TestRestoredCopyKeepsObjectLock(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
