@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/e2e/rig"
 )
 
 // errSkipped marks what cannot run on this machine; the rest is measured without it.
@@ -69,11 +69,6 @@ func (c *cleanups) daemon(cmd *exec.Cmd) (int, error) {
 
 // untilOK calls try until it succeeds, and returns its last error after the limit.
 func untilOK(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for {
-		if err := try(ctx); err == nil || retry.Sleep(ctx, 20*time.Millisecond) != nil {
-			return err
-		}
-	}
+	_, err := rig.Eventually(ctx, limit, "success", try)
+	return err
 }

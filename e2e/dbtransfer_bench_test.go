@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
@@ -145,11 +146,15 @@ func startForBenchmark(b *testing.B) (socket string, pid int) {
 	}
 	server := exec.Command(atollPath, "server", "--data", filepath.Join(dir, "d"), "--listen", fmt.Sprint("127.0.0.1:", port), "--nbd", "none", "--redis", "none", "--memory", "512M")
 	server.Env = environ(dir)
-	if err := server.Start(); err != nil {
+	b.Cleanup(func() { _ = os.RemoveAll(dir) })
+	process, err := rig.Launch(b.Context(), server, filepath.Join(dir, "notify"))
+	if err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() { _, _, _ = server.Process.Kill(), server.Wait(), os.RemoveAll(dir) })
+	b.Cleanup(process.Kill)
 	socket = "unix:" + filepath.Join(dir, "d", "api.sock")
-	rdbtest.Eventually(b, "the server is ready", func() bool { return exec.Command(atollPath, "db", "create", "db0", "--server", socket).Run() == nil })
-	return socket, server.Process.Pid
+	if out, err := exec.Command(atollPath, "db", "create", "db0", "--server", socket).CombinedOutput(); err != nil {
+		b.Fatalf("%v: %s", err, out)
+	}
+	return socket, process.Pid()
 }

@@ -6,9 +6,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
@@ -31,20 +31,12 @@ func startServer(t *testing.T) (addr, socket string) {
 	addr, nbd := freeAddresses(t)
 	cmd := exec.Command(program, "server", "--config", os.DevNull, "--data", data, "--listen", addr, "--nbd", nbd, "--redis", "none", "--spare", "0", "--log-level", "error")
 	cmd.Env, cmd.Stderr = []string{"ATOLL_RUNTIME_DIR=" + t.TempDir()}, t.Output()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	server, err := rig.Launch(t.Context(), cmd, t.TempDir()+"/notify")
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	socket = "unix:" + data + "/api.sock"
-	eventually(t, "the server starts", func() error {
-		_, err := try("", nil, program, "status", "--server", socket)
-		return err
-	})
-	return addr, socket
+	t.Cleanup(server.Kill)
+	return addr, "unix:" + data + "/api.sock"
 }
 
 func TestWheel(t *testing.T) {

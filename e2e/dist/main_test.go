@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -114,13 +115,7 @@ func writeFile(t *testing.T, path, text string) {
 // eventually repeats check until it succeeds.
 func eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(250 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
+	if _, err := rig.Eventually(context.Background(), patience, what, func(context.Context) error { return check() }); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	iofs "io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
@@ -60,9 +60,7 @@ type server struct {
 	s3              string      // s3 is empty if another program takes part, which may lack it.
 	token           string      // token is root's token.
 	root            *api.Client // root connects through the server's Unix socket.
-	cmd             *exec.Cmd
-	done            chan struct{} // done is closed when the process has ended.
-	exit            error
+	process         *rig.Process
 	log             string // log is the path of the log file.
 }
 
@@ -121,56 +119,41 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 	}
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
 	home := filepath.Join(c.dir, name)
-	s := &server{name: name, api: addr(0), nbd: addr(3), redis: addr(4), done: make(chan struct{}), log: home + ".log"}
+	s := &server{name: name, api: addr(0), nbd: addr(3), redis: addr(4), log: home + ".log"}
 	log, err := os.Create(s.log)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	notify, err := net.ListenPacket("unixgram", home+".notify")
-	if err != nil {
-		t.Fatal(err)
-	}
 	// Redis asks for TLS and a login on every host name but "localhost" as it is spelled
 	// there. This spelling gets both and stays on loopback.
 	redis := strings.Replace(s.redis, "127.0.0.1", "LOCALHOST", 1)
-	s.cmd = exec.Command(program, append([]string{
+	cmd := exec.Command(program, append([]string{
 		"server", "--data", home, "--host", name, "--listen", s.api, "--nbd", s.nbd, "--nbd-auth", "users",
 		"--redis", redis, "--curve-auth", "strict", "--curve-sizes", "any",
 	}, flags...)...)
-	s.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run", "NOTIFY_SOCKET=" + home + ".notify"}
-	s.cmd.Env = append(s.cmd.Env, "ATOLL_FOLLOW_AFTER=0") // Remote media stay remote.
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run"}
+	cmd.Env = append(cmd.Env, "ATOLL_FOLLOW_AFTER=0") // Remote media stay remote.
 	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) == "" {
 		s.s3 = addr(5)
-		s.cmd.Args = append(s.cmd.Args, "--s3", s.s3)
+		cmd.Args = append(cmd.Args, "--s3", s.s3)
 	}
-	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = c.dir, log, log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := s.cmd.Start(); err != nil {
-		t.Fatal(err)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = c.dir, log, log
+	if s.process, err = rig.Launch(t.Context(), cmd, home+".notify"); err != nil {
+		t.Fatalf("server %s: %v\n%s", name, err, s.tail(25))
 	}
-	go func() {
-		s.exit = s.cmd.Wait()
-		_ = notify.Close()
-		close(s.done)
-	}()
 	t.Cleanup(func() {
 		s.kill()
 		if t.Failed() {
 			t.Logf("log of server %s:\n%s", name, s.tail(25))
 		}
 	})
-	s.awaitReady(t, notify, home)
+	s.logIn(t, home)
 	return s
 }
 
-func (s *server) awaitReady(t *testing.T, notify net.PacketConn, home string) {
-	_ = notify.SetReadDeadline(time.Now().Add(patience))
-	for text := make([]byte, 4096); !strings.Contains(string(text), "READY=1"); {
-		if _, _, err := notify.ReadFrom(text); err != nil {
-			t.Fatalf("server %s did not start: %v", s.name, err)
-		}
-	}
+// logIn connects to the server's own socket, and reads its token.
+func (s *server) logIn(t *testing.T, home string) {
 	token, err := os.ReadFile(filepath.Join(home, "credential"))
 	if err == nil {
 		s.root, err = api.NewClient("unix:"+filepath.Join(home, "api.sock"), api.Credential{}, nil)
@@ -188,25 +171,14 @@ func (s *server) tail(n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "")
 }
 
-func (s *server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // The process may have exited.
+func (s *server) signal(sig syscall.Signal) { s.process.Signal(sig) }
 
-func (s *server) kill() {
-	s.signal(syscall.SIGKILL)
-	<-s.done
-}
+func (s *server) kill() { s.process.Kill() }
 
 // stop fails the test unless the server exits with status 0 on SIGTERM.
 func (s *server) stop(t *testing.T) {
-	s.signal(syscall.SIGTERM)
-	select {
-	case <-s.done:
-		if s.exit != nil {
-			t.Errorf("server %s did not stop cleanly: %v", s.name, s.exit)
-		}
-	case <-time.After(patience):
-		s.signal(syscall.SIGQUIT)
-		<-s.done
-		t.Fatalf("server %s did not stop within %v:\n%s", s.name, patience, s.tail(1000))
+	if err := s.process.Stop(patience); err != nil {
+		t.Fatalf("server %s did not stop cleanly: %v\n%s", s.name, err, s.tail(1000))
 	}
 }
 
@@ -287,13 +259,7 @@ func bounded(t *testing.T, what string, fn func(context.Context) error) error {
 // eventually retries fn until it succeeds.
 func eventually(t *testing.T, what string, fn func(context.Context) error) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
-		err := bounded(t, what, fn)
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s: still failing after %v: %v", what, patience, err)
-		}
+	if _, err := rig.Eventually(context.Background(), patience, what, func(context.Context) error { return bounded(t, what, fn) }); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -144,7 +144,8 @@ func Eventually(ctx context.Context, within time.Duration, what string, ok func(
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		if retry.Sleep(ctx, 100*time.Millisecond) != nil {
+		// Many conditions run a command, so a long wait tries less often.
+		if retry.Sleep(ctx, min(20*time.Millisecond+time.Since(begun)/50, 200*time.Millisecond)) != nil {
 			return time.Since(begun), fmt.Errorf("not within %v: %s: %w", within, what, last)
 		}
 	}

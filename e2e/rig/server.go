@@ -77,40 +77,10 @@ func (s *Server) Environ(extra ...string) []string {
 
 // Start starts the process and returns when it says that it is ready.
 func (s *Server) Start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startTime)
-	defer cancel()
-	path := filepath.Join(s.Dir, "notify")
-	_ = os.Remove(path)
-	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		return fmt.Errorf("start server %s: %w", s.Name, err)
+	if err := awaitReady(ctx, filepath.Join(s.Dir, "notify"), s.Spawn); err != nil {
+		return fmt.Errorf("start server %s: %w\n%s", s.Name, errors.Join(err, s.ended()), s.Tail(30))
 	}
-	defer l.Close()
-	done, err := s.Spawn("NOTIFY_SOCKET=" + path)
-	if err != nil {
-		return fmt.Errorf("start server %s: %w", s.Name, err)
-	}
-	stop := context.AfterFunc(ctx, func() { l.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	ended := make(chan struct{})
-	defer close(ended)
-	go func() {
-		select {
-		case <-done:
-			l.SetReadDeadline(time.Unix(1, 0))
-		case <-ended:
-		}
-	}()
-	buf := make([]byte, 4096)
-	for {
-		n, err := l.Read(buf)
-		if err == nil && strings.Contains(string(buf[:n]), "READY=1") {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("start server %s: not ready: %w\n%s", s.Name, errors.Join(ctx.Err(), s.ended()), s.Tail(30))
-		}
-	}
+	return nil
 }
 
 // Spawn starts the process and does not wait.

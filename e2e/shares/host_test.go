@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -41,14 +42,8 @@ func eventually(t *testing.T, what string, check func() error) {
 
 func within(t *testing.T, limit time.Duration, what string, check func() error) {
 	t.Helper()
-	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Since(began) > limit {
-			t.Fatalf("%s: %v", what, err)
-		}
+	if _, err := rig.Eventually(context.Background(), limit, what, func(context.Context) error { return check() }); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -8,12 +8,31 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// This file decides what a manifest changes in the segment table, by looking only at the segments that may have
-// changed. Deltas merge like the runs of a log-structured tree, so their number and the times that an entry is
-// rewritten grow with the logarithm of the table's size.
-
-// rewriteShare is the part of a chunk whose change has the chunk written instead of a delta.
-const rewriteShare = 4
+// This file decides what the next manifest changes in the segment table: which entries it stores, and which segments
+// it drops. A large medium has millions of entries, so a draft looks only at those in three sets of each chunk:
+//
+//	set      a slot enters it when                       the draft then
+//	recount  its live count changes (table.count)        saves the count, if the draft is a checkpoint
+//	changed  its entry changes (table.touch)             stores the entry
+//	watched  it is open, or has no blocks in use         asks again whether the segment can be dropped
+//
+// A draft empties the sets that it reads, and ends in one of two ways. If its manifest becomes durable, adoptTable
+// makes it the state of the table. If not, undraft puts the slots back, so that the next draft finds them.
+//
+// Every segment that could be dropped is in one of the sets. A segment is kept for many reasons (M5), and most of them
+// end without any change of its slot: the mark passes it, or a reader lets go. So draftSegment puts a segment without
+// blocks in use back into watched every time, until it is gone.
+//
+// For example, segment 7 is sealed and has 10 live blocks, and a client overwrites them:
+//
+//  1. The volume reports the dead blocks. The live count is now 0, and the slot is in recount.
+//  2. A manifest without a checkpoint leaves recount alone. Its root still refers to the 10 blocks.
+//  3. A checkpoint takes the slot from recount and stores the count 0. A reader still holds the segment, so it is not
+//     dropped, and enters watched.
+//  4. The reader lets go, which changes no set. The next draft finds the slot in watched, and drops the segment.
+//  5. Writing that manifest fails. undraft puts the slot into changed, and the draft after it drops the segment again.
+//
+// tabledeltas.go decides whether the entries are stored in their chunk or in a delta.
 
 // draftChunk is what a draft changes in a chunk.
 type draftChunk struct {
@@ -67,22 +86,15 @@ func (m *Medium) draftTable(d *draft) {
 			m.draftChunk(d, c)
 		}
 	}
+	atoll.Assert(slices.IsSorted(d.dropped), "the dropped segments of medium %v are out of order", m.id) // drops searches them.
 	m.draftRemaps(d)
 	m.mergeDeltas(d)
-	for i, dc := range d.eachChunk {
-		changes := dc.changed.len()
-		small := dc.used <= rewriteShare*m.opts.ManifestAfter
-		whole := !d.useDeltas || dc.chunk.ref.IsZero() || small || rewriteShare*changes >= dc.used
-		switch {
-		case dc.used == chunkEntries && dc.chunk.allGone(m.base()):
-			dc.gone, dc.write, d.chunkRefs[i] = true, false, Ref{}
-		case changes > 0 && whole:
-			dc.write = true
-		}
-	}
+	m.chooseChunks(d)
 }
 
+// draftChunk empties a chunk's sets into a draft, and looks at each of their segments.
 func (m *Medium) draftChunk(d *draft, c *chunk) {
+	// A chunk from before format level 7 does not list the targets of its remaps.
 	lacksTargets := d.useDeltas && c.serial == 0 && len(c.links) > 0
 	if m.movable(d, c.ref) || lacksTargets {
 		d.of(c).write = true
@@ -91,10 +103,10 @@ func (m *Medium) draftChunk(d *draft, c *chunk) {
 	if d.ck.counts() {
 		recounted = c.recount.take()
 	}
-	look := recounted
-	look.merge(c.changed)
-	look.merge(c.watched)
-	if look == (slotSet{}) {
+	candidates := recounted
+	candidates.merge(c.changed)
+	candidates.merge(c.watched)
+	if candidates == (slotSet{}) {
 		return
 	}
 	dc := d.of(c)
@@ -105,7 +117,7 @@ func (m *Medium) draftChunk(d *draft, c *chunk) {
 			dc.changed.add(i)
 		}
 	}
-	for i := range look.all {
+	for i := range candidates.all {
 		m.draftSegment(d, dc, i)
 	}
 }
@@ -116,7 +128,7 @@ func (m *Medium) draftSegment(d *draft, dc *draftChunk, i int) {
 	o, s := c.firstOrd+atoll.Ordinal(i), &c.slots[i]
 	st, _, _ := s.get()
 	switch {
-	case d.encoded(o):
+	case d.encoded(o): // This manifest commits the coded segment.
 		d.entries[o] = *d.ck.moved.coded
 		dc.changed.add(i)
 	case st == stateOpen: // It may be sealed before the draft is stored.
@@ -125,7 +137,7 @@ func (m *Medium) draftSegment(d *draft, dc *draftChunk, i int) {
 		d.dropped = append(d.dropped, o)
 		dc.changed.add(i)
 	case len(m.table.remapsIn[o]) > 0 && m.onlyOwnRecords(d, o, s) && time.Now().After(m.copyRemapsAfter):
-		d.emptied = append(d.emptied, o)
+		d.emptied = append(d.emptied, o) // Once its remaps are stored elsewhere, a later draft drops it.
 	}
 	kept := st == stateLive || st == stateVirtual || s.own != 0
 	unreferenced := kept && count == 0 && len(m.table.moved[o]) == 0
@@ -164,46 +176,7 @@ func (m *Medium) draftRemaps(d *draft) {
 	}
 }
 
-// mergeDeltas takes deltas out of a draft, and has their entries stored again: those that must leave
-// their segments, and those of the newest manifests unless they are much larger than the new ones.
-func (m *Medium) mergeDeltas(d *draft) {
-	deltas, changes := slices.Clone(d.man.Deltas), 0
-	for _, dc := range d.eachChunk {
-		changes += dc.changed.len()
-	}
-	merge := func(delta partRef) {
-		for _, o := range m.table.deltas[delta.Ref] {
-			if c := m.table.chunkOf(o); c != nil && c.serial < delta.Serial {
-				d.of(c).changed.add(slotOf(o))
-				changes++
-			}
-		}
-		d.merged = append(d.merged, delta.Ref)
-	}
-	deltas = slices.DeleteFunc(deltas, func(delta partRef) bool {
-		leaves := m.movable(d, delta.Ref)
-		if leaves {
-			merge(delta)
-		}
-		return leaves
-	})
-	for changes > 0 && len(deltas) > 0 {
-		newest, from, rows := deltas[len(deltas)-1].Serial, len(deltas), 0
-		for ; from > 0 && deltas[from-1].Serial == newest; from-- {
-			rows += len(m.table.deltas[deltas[from-1].Ref])
-		}
-		if rows > 2*max(changes, m.opts.ManifestAfter) {
-			break
-		}
-		for _, delta := range deltas[from:] {
-			merge(delta)
-		}
-		deltas = deltas[:from]
-	}
-	d.man.Deltas = deltas
-}
-
-// undraft returns the changes of a draft that has failed to the table.
+// undraft puts the slots of a failed draft back into the sets of their chunks.
 func (m *Medium) undraft(d *draft) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -212,7 +185,7 @@ func (m *Medium) undraft(d *draft) {
 		for _, n := range dc.counts {
 			dc.chunk.recount.add(int(n.slot))
 		}
-		if dc.gone {
+		if dc.gone { // Any slot makes the next draft look into the chunk, and find it gone again.
 			dc.chunk.watched.add(0)
 		}
 	}
@@ -231,6 +204,7 @@ func (m *Medium) adoptTable(d *draft) {
 	}
 	for i, dc := range d.eachChunk {
 		c := dc.chunk
+		atoll.Assert(!dc.write || !dc.gone, "chunk %d of medium %v is both written and left out", i, m.id)
 		if dc.write || dc.gone {
 			t.own(c.ref, -1)
 			c.ref, c.serial = d.chunkRefs[i], 0
@@ -240,6 +214,7 @@ func (m *Medium) adoptTable(d *draft) {
 			c.serial = d.man.Serial
 		}
 		for _, n := range dc.counts {
+			atoll.Assert(n.count == 0 || !d.drops(c.firstOrd+atoll.Ordinal(n.slot)), "M5: medium %v drops a segment with %d live blocks", m.id, n.count)
 			t.save(c.firstOrd+atoll.Ordinal(n.slot), n.count)
 		}
 		c.counted = false

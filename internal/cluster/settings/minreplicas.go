@@ -38,17 +38,6 @@ func ParseMinReplicas(text string) (int, error) {
 	return n, CheckMinReplicas(n)
 }
 
-// FitMinReplicas lowers a minimum that comes from another cluster to what s.Redundancy and the
-// format level allow, and reports whether it had to.
-func (s *Settings) FitMinReplicas(level int) (lowered bool) {
-	asked := s.MinReplicas
-	s.MinReplicas = min(asked, s.Redundancy.Replicas)
-	if level < catalog.LevelMinReplicas {
-		s.MinReplicas = 0
-	}
-	return s.MinReplicas != asked
-}
-
 // ParseReplicaTimeout parses and checks the setting replica-timeout.
 func ParseReplicaTimeout(text string) (time.Duration, error) {
 	d, err := atoll.ParseDuration(text)

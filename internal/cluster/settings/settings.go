@@ -76,16 +76,14 @@ func declarations() []declaration {
 			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
 			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
 		}),
-		// The caller checks the format level.
-		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true}, value[int]{
+		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true, level: catalog.LevelMinReplicas, what: "min-replicas"}, value[int]{
 			field: func(s *Settings) *int { return &s.MinReplicas }, codec: encoded(parseCount, strconv.Itoa), check: CheckMinReplicas,
 		}),
-		// The caller checks the format level.
-		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true}, value[bool]{
+		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true, level: catalog.LevelExclusive, what: "an exclusive volume"}, value[bool]{
 			field: func(s *Settings) *bool { return &s.Exclusive }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
 		// The caller checks that the cluster has the classes.
-		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{
+		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelClasses, what: "a disk class"}, value[catalog.Classes]{
 			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
 			check: catalog.Classes.Check,
 		}),
@@ -100,14 +98,14 @@ func declarations() []declaration {
 			field: func(s *Settings) *string { return &s.Schedule }, codec: text[string](),
 			check: func(s string) error { _, err := ParseSchedule(s); return err },
 		}),
-		// The caller checks the format level and the cluster's cap.
-		declare(rules{key: reserved + "schedule-lock", mutable: anytime}, value[time.Duration]{
+		// The caller checks the cluster's cap.
+		declare(rules{key: reserved + "schedule-lock", mutable: anytime, level: catalog.LevelLockedVersions, what: "a lock"}, value[time.Duration]{
 			field: func(s *Settings) *time.Duration { return &s.ScheduleLock }, codec: encoded(parseLength, time.Duration.String), check: checkLength,
 		}),
 		declare(rules{key: reserved + "skip-unchanged", mutable: anytime}, value[bool]{
 			field: func(s *Settings) *bool { return &s.SkipUnchanged }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
-		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty}, value[string]{
+		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty, level: catalog.LevelS3, what: "a bucket"}, value[string]{
 			field: func(s *Settings) *string { return &s.Bucket }, codec: text[string](), check: checkBucket,
 		}),
 	}

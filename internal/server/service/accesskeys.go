@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 )
 
 // CreateAccessKey implements api.S3.
@@ -161,8 +162,8 @@ func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 
 // checkBucketLevel refuses a request that would make a bucket while an older server could open it.
 func (b *Backend) checkBucketLevel(request any) error {
-	if q, ok := request.(interface{ GetProperties() map[string]string }); ok && q.GetProperties()[api.BucketProperty] != "" {
-		return b.cat.State().RequireLevel(catalog.LevelS3, "a bucket", atoll.ErrUnsupported)
+	if q, ok := request.(interface{ GetProperties() map[string]string }); ok {
+		return settings.Settings{Bucket: q.GetProperties()[api.BucketProperty]}.CheckLevel(b.cat.State())
 	}
 	return nil
 }

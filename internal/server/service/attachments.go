@@ -75,14 +75,6 @@ func (b *Backend) fenceVolumeHere(ctx context.Context, rec catalog.Medium, r *at
 	return &atollv1.FenceVolumeResponse{Fenced: b.noteFenced(ctx, rec, fenced)}, nil
 }
 
-// checkExclusive refuses to make a volume exclusive while an older server would ignore that.
-func (b *Backend) checkExclusive(exclusive bool) error {
-	if !exclusive {
-		return nil
-	}
-	return b.cat.State().RequireLevel(catalog.LevelExclusive, "an exclusive volume", atoll.ErrUnsupported)
-}
-
 func parseAttachmentID(text string) (id atoll.UUID, err error) {
 	if id.UnmarshalText([]byte(text)) != nil || id.IsZero() {
 		return id, fmt.Errorf("attachment id %.40q: want 32 hexadecimal digits, not all zero: %w", text, atoll.ErrInvalid)

@@ -190,9 +190,6 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(b.checkMinReplicas(int(r.MinReplicas)), b.checkExclusive(r.Exclusive)); err != nil {
-		return nil, err
-	}
 	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
 	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
 		return nil, err
@@ -203,7 +200,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
 	asked.MinReplicas, asked.Exclusive = int(r.MinReplicas), r.Exclusive
-	if err := settings.Create(&m, asked, r.Properties); err != nil {
+	if err := cmp.Or(settings.Create(&m, asked, r.Properties), asked.CheckLevel(b.cat.State())); err != nil {
 		return nil, err
 	}
 	if err := b.checkParent(ctx, r.Name, r.NoParents); err != nil {

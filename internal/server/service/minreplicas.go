@@ -1,12 +1,12 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 )
 
@@ -15,10 +15,7 @@ const maxRecordConflicts = 10
 
 // checkMinReplicas refuses a minimum that is invalid, or that an older server would ignore.
 func (b *Backend) checkMinReplicas(n int) error {
-	if err := settings.CheckMinReplicas(n); err != nil || n == 0 {
-		return err
-	}
-	return b.cat.State().RequireLevel(catalog.LevelMinReplicas, "min-replicas", atoll.ErrUnsupported)
+	return cmp.Or(settings.CheckMinReplicas(n), settings.Settings{MinReplicas: n}.CheckLevel(b.cat.State()))
 }
 
 // lowerMinReplicas stores the request's minimum if that lowers the medium's. It does not open the

@@ -67,7 +67,8 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive())); err != nil {
+	asked := settings.Settings{MinReplicas: int(r.GetMinReplicas()), Exclusive: r.GetExclusive()}
+	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas), asked.CheckLevel(b.cat.State())); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)

@@ -285,18 +285,13 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		}
 		notes = append(notes, fmt.Sprintf("%s gets %s: there are too few nodes for its %s", m.Name, asked.Redundancy.Redundancy(), c.Meta.Redundancy))
 	}
-	if asked.FitMinReplicas(b.cat.State().Cluster.Level) {
-		notes = append(notes, fmt.Sprintf("%s gets min-replicas %d: its redundancy or the format level does not allow %d", m.Name, asked.MinReplicas, c.Meta.MinReplicas))
-	}
-	if err := b.checkExclusive(asked.Exclusive); err != nil {
-		asked.Exclusive, notes = false, append(notes, fmt.Sprintf("%s is not exclusive here: the format level does not allow it", m.Name))
-	}
 	if asked.ScheduleLock != 0 { // Nobody could delete the result of a drill.
 		command := fmt.Sprintf("atoll schedule %s --lock %s", m.Name, atoll.FormatDuration(asked.ScheduleLock))
 		asked.ScheduleLock, notes = 0, append(notes, fmt.Sprintf("the schedule of %s locks nothing here until you run %q", m.Name, command))
 	}
 	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
 	asked.Classes, notes = classes, append(notes, dropped...)
+	notes = append(notes, asked.Fit(m.Name, b.cat.State().Cluster.Level)...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {
 		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}

@@ -77,6 +77,7 @@ func (w *worker) noteWait(ctx context.Context, set atoll.CopysetID, v *verdict) 
 		now.since = time.Now()
 	}
 	if time.Since(now.since) >= reportWaitAfter {
+		before := now.report
 		now.report = catalog.Stall{Segments: max(1, len(v.waiting)), Waits: true}
 		if len(v.silent) > 0 {
 			now.report.Silent = v.silent[0]
@@ -84,7 +85,9 @@ func (w *worker) noteWait(ctx context.Context, set atoll.CopysetID, v *verdict) 
 			now.report.Medium = w.h.nameOf(ctx, v.waiting[0].Medium)
 		}
 		now.report.Err = "it waits for other nodes or for a primary"
-		w.h.log.InfoContext(ctx, "replacement waits", "copyset", set, "node", w.id, "medium", now.report.Medium, "silent", v.silent)
+		if !before.Waits || before.Silent != now.report.Silent || before.Medium != now.report.Medium { // A wait can last for hours.
+			w.h.log.InfoContext(ctx, "replacement waits", "copyset", set, "node", w.id, "medium", now.report.Medium, "silent", v.silent)
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
