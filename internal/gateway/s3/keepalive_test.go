@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,8 +45,8 @@ func (e elsewhere) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // stall sends a request through another gateway to a primary that has been silent for too long. It calls meanwhile when
-// the client has white space and the primary is paused, and returns the rest of the answer.
-func (g *guarded) stall(r *http.Request, meanwhile func()) string {
+// the client has white space and the primary is paused, and returns the rest of the answer and the version that it names.
+func (g *guarded) stall(r *http.Request, meanwhile func(version string)) (body, version string) {
 	t := g.t
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -72,11 +73,11 @@ func (g *guarded) stall(r *http.Request, meanwhile func()) string {
 	if _, err := io.ReadFull(resp.Body, head); err != nil || resp.StatusCode != http.StatusOK || string(head) != want {
 		t.Fatalf("the answer begins with status %d and %q: %v", resp.StatusCode, head, err)
 	}
-	meanwhile()
+	meanwhile(resp.Header.Get(headerVersion))
 	resume()
 	rest, err := io.ReadAll(resp.Body)
 	no(t, err)
-	return string(rest)
+	return string(rest), resp.Header.Get(headerVersion)
 }
 
 func TestStalledCompletionKeepsItsClient(t *testing.T) {
@@ -91,7 +92,7 @@ func TestStalledCompletionKeepsItsClient(t *testing.T) {
 			upload := "/alice/k?uploadId=" + id[:uploadIDLength]
 			g.want(200, "", requestOf("alice", "PUT", upload+"&partNumber=1", "part"))
 			parts := "<Complete><Part><PartNumber>1</PartNumber><ETag>" + fmt.Sprintf("%x", md5.Sum([]byte("part"))) + "</ETag></Part></Complete>"
-			rest := g.stall(requestOf("alice", "POST", upload, parts, "If-None-Match", "*"), func() {
+			rest, _ := g.stall(requestOf("alice", "POST", upload, parts, "If-None-Match", "*"), func(string) {
 				g.want(404, "NoSuchKey", requestOf("alice", "GET", "/alice/k", ""))
 				if c.rival != "" {
 					g.want(200, "", requestOf("alice", "PUT", "/alice/k", c.rival))
@@ -108,4 +109,35 @@ func TestStalledCompletionKeepsItsClient(t *testing.T) {
 			g.want(200, c.content, requestOf("alice", "GET", "/alice/k", ""))
 		})
 	}
+}
+
+func TestStalledAnswerNamesItsVersion(t *testing.T) {
+	tiertest.Standard(t)
+	g := newVersioned(t)
+	g.change(200, "PUT", "source", "data")
+	no(t, g.store.putEmpty(t.Context(), "copy")) // A mount's file becomes a version in the same change.
+	_, id := g.stall(requestOf("alice", "PUT", "/alice/copy", "", headerCopySource, "alice/source"), func(string) {})
+	if got := g.versions("prefix=copy"); !slices.Equal(got, []string{"copy " + id + "*", "copy null"}) {
+		t.Errorf("the answer names %q, and the versions are %q", id, got)
+	}
+	g.want(200, "data", requestOf("alice", "GET", "/alice/copy?versionId="+id, ""))
+
+	_, upload, _ := strings.Cut(g.want(200, "", requestOf("alice", "POST", "/alice/k?uploads", "")).Body.String(), "<UploadId>")
+	upload = "/alice/k?uploadId=" + upload[:uploadIDLength]
+	if _, id := g.stall(requestOf("alice", "PUT", upload+"&partNumber=1", "", headerCopySource, "alice/source"), func(string) {}); id != "" {
+		t.Errorf("a part has the version %s", id)
+	}
+	parts := fmt.Sprintf("<Complete><Part><PartNumber>1</PartNumber><ETag>%x</ETag></Part></Complete>", md5.Sum([]byte("data")))
+	rest, _ := g.stall(requestOf("alice", "POST", upload, parts), func(planned string) {
+		for rival := ""; rival < planned; { // IDs are partly random.
+			rival = g.change(200, "PUT", "k", "rival")
+		}
+	})
+	if !strings.Contains(rest, "<Code>SlowDown<") {
+		t.Errorf("the overtaken completion ends with %s", rest)
+	}
+	g.want(200, "rival", requestOf("alice", "GET", "/alice/k", ""))
+	_, id = g.stall(requestOf("alice", "POST", upload, parts), func(string) {})
+	g.want(200, "data", requestOf("alice", "GET", "/alice/k", ""))
+	g.want(200, "data", requestOf("alice", "GET", "/alice/k?versionId="+id, ""))
 }

@@ -133,7 +133,7 @@ func (q *request) storeObject(l label, lock fs.ObjectLock, write func(ino uint64
 			return o, err
 		}
 	}
-	o, err := q.store.putVersion(q.ctx, ino, p, l, q.withDefault(lock), q.condition())
+	o, err := q.store.putVersion(q.ctx, ino, p, l, q.withDefault(lock), q.condition(), q.planned)
 	q.announceVersion(o)
 	return o, err
 }

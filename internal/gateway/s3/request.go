@@ -46,10 +46,11 @@ type request struct {
 	store      store
 	unreadable error // unreadable is the refusal for a client that may list the object but not read it.
 
-	bypassed  bool // The request has overridden a retention in governance mode.
-	committed bool // The request may have changed something, so it must not be retried.
-	status    int  // status is 0 until the answer begins.
-	stalling  bool // keepAlive has begun the answer.
+	bypassed  bool   // The request has overridden a retention in governance mode.
+	committed bool   // The request may have changed something, so it must not be retried.
+	status    int    // status is 0 until the answer begins.
+	stalling  bool   // keepAlive has begun the answer.
+	planned   uint64 // The answer has named the version with this sequence number, before it was stored.
 	spoke     time.Time
 	sent      int64
 

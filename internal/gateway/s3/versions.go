@@ -19,6 +19,7 @@ const (
 var (
 	errNoSuchVersion = refuse(404, "NoSuchVersion", "The key has no such version.")
 	errMarker        = refuse(405, "MethodNotAllowed", "The version is a delete marker.")
+	errOvertaken     = refuse(503, "SlowDown", "Another request has stored a version of the key during this one. Try again.")
 	errLockState     = refuse(409, "InvalidBucketState", "Object Lock needs versioning to be enabled, and to stay so.")
 )
 
@@ -108,6 +109,17 @@ func (q *request) announceVersion(o object) {
 	}
 }
 
+// planVersion names the version that a request will store, for an answer whose headers cannot wait for that.
+func (q *request) planVersion() (err error) {
+	if q.op.name == "UploadPartCopy" || q.store.Versioning().State != fs.VersioningEnabled {
+		return nil
+	}
+	if q.planned, err = q.store.PlanVersion(q.objectKey); err == nil {
+		q.w.Header().Set(headerVersion, sequenceID(q.planned))
+	}
+	return err
+}
+
 // atKey calls change, and then again whenever it has made or freed the path that change has asked for.
 func (s store) atKey(p path, change func() error) error {
 	err := change()
@@ -127,18 +139,22 @@ func (s store) atKey(p path, change func() error) error {
 }
 
 // putVersion durably makes a file from temp, or for 0 a directory, the current version of a key, if the condition holds then.
-func (s store) putVersion(ctx context.Context, ino uint64, p path, l label, lock fs.ObjectLock, c condition) (o object, err error) {
+// planned is as in fs.KeyTarget.
+func (s store) putVersion(ctx context.Context, ino uint64, p path, l label, lock fs.ObjectLock, c condition, planned uint64) (o object, err error) {
 	text := l.ofDir()
 	if !p.isDir {
 		if text, err = s.stamped(ino, l); err != nil {
 			return o, err
 		}
 	}
-	t := fs.KeyTarget{Key: p.key(), Parts: s.partsDir(l.upload), Allow: func(old *fs.Object) error { return c.allowWrite(p, old) }}
+	t := fs.KeyTarget{Key: p.key(), Parts: s.partsDir(l.upload), Planned: planned, Allow: func(old *fs.Object) error { return c.allowWrite(p, old) }}
 	err = s.atKey(p, func() (err error) {
 		o.Object, err = s.PutVersion(ctx, ino, text, lock, t)
 		return err
 	})
+	if errors.Is(err, fs.ErrOvertaken) {
+		err = errOvertaken
+	}
 	return s.synced(o.Object, err)
 }
 

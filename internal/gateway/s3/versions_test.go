@@ -5,6 +5,7 @@ import (
 	"encoding/xml"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/url"
 	"slices"
@@ -286,4 +287,41 @@ func TestListingContinuesAfterARemovedFile(t *testing.T) {
 
 func TestExistingBucketDoesNotPassForALockedOne(t *testing.T) {
 	newGuarded(t).want(409, "InvalidBucketState", requestOf("alice", "PUT", "/alice", "", "X-Amz-Bucket-Object-Lock-Enabled", "true"))
+}
+
+func TestVersionPageCostsTheSame(t *testing.T) {
+	const few, many = 100, 2000
+	for name, c := range map[string]struct {
+		key     func(n int) string
+		deleted bool
+		query   string
+	}{
+		"one key":      {func(int) string { return "k" }, false, ""},
+		"many keys":    {func(n int) string { return fmt.Sprintf("k%05d", n) }, false, "&key-marker=k00040"},
+		"deleted keys": {func(n int) string { return fmt.Sprintf("k%05d", n) }, true, "&key-marker=k00040"},
+		"prefixes":     {func(n int) string { return fmt.Sprintf("d%02d/%05d", n%25, n) }, false, "&delimiter=/"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g, stored := newVersioned(t), 0
+			steps := func(count int) int64 {
+				for ; stored < count; stored++ {
+					if g.change(200, "PUT", c.key(stored), ""); c.deleted {
+						g.change(204, "DELETE", c.key(stored), "")
+					}
+				}
+				least := int64(math.MaxInt64)
+				for range 5 { // The first reads the inodes, and background work counts too.
+					before := g.store.IndexSteps()
+					g.want(200, "<IsTruncated>true<", requestOf("alice", "GET", "/alice?versions&max-keys=20"+c.query, ""))
+					least = min(least, g.store.IndexSteps()-before)
+				}
+				return least
+			}
+			small, large := steps(few), steps(many)
+			t.Logf("a page takes %d steps after %d puts, and %d after %d", small, few, large, many)
+			if large > 2*small { // A directory is read in batches, which the few do not fill.
+				t.Error("the cost grows with the bucket")
+			}
+		})
+	}
 }

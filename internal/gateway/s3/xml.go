@@ -132,6 +132,9 @@ func (q *request) keepAlive() error {
 	}
 	q.spoke = time.Now()
 	if !q.stalling {
+		if err := q.planVersion(); err != nil {
+			return err
+		}
 		q.stalling = true
 		if err := q.beginDocument(http.StatusOK); err != nil {
 			return err

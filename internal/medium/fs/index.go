@@ -42,6 +42,9 @@ type index struct {
 	openedBelowMinimum bool
 }
 
+// IndexSteps returns how many steps all reads of the index have taken. Unlike their time, that does not depend on the machine.
+func (c *Client) IndexSteps() int64 { return c.f.index.steps.Load() }
+
 func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) (*index, error) {
 	ix := &index{loading: true, totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}
 	po := &pebble.Options{

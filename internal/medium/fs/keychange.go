@@ -28,6 +28,9 @@ var (
 	errAdoption  = fmt.Errorf("a mount's file would become a version: %w", atoll.ErrDenied)
 )
 
+// ErrOvertaken refuses a version whose key has got another since PlanVersion.
+var ErrOvertaken = fmt.Errorf("the key has a newer version than the planned one: %w", atoll.ErrConflict)
+
 // KeyTarget is a key that is to change.
 type KeyTarget struct {
 	Key string
@@ -39,6 +42,8 @@ type KeyTarget struct {
 	Bypassed *bool
 	// SpareFile makes DeleteVersion return ErrDenied where it would turn a mount's file into a version.
 	SpareFile bool
+	// Planned, unless 0, is from PlanVersion. PutVersion gives it to the new version, or returns ErrOvertaken.
+	Planned uint64
 }
 
 func (t KeyTarget) allow(k *keyChange, in, newest *inode) error {
@@ -73,7 +78,17 @@ type keyChange struct {
 	*groundwork
 	b       *batch
 	adopted uint64 // This file has become a version.
+	planned uint64 // Unless this is 0, the next version gets it as its sequence number.
 	change  Change
+}
+
+// PlanVersion returns a sequence number for a version that must be named before it is stored. It reserves nothing.
+func (c *Client) PlanVersion(key string) (sequence uint64, err error) {
+	err = c.readKey(key, func(k *keyView) error {
+		sequence = k.nextSequence() + 1 // A mount's file may have to become a version first.
+		return nil
+	})
+	return sequence, err
 }
 
 // PutVersion makes a file from Temp the current version of a key. For a key that ends in a slash, ino is 0 and the
@@ -95,7 +110,7 @@ func (c *Client) PutVersion(ctx context.Context, ino uint64, label string, lock 
 		if in != nil && (!in.temp || !in.orphan || in.rec.Sequence != 0) || lock != (ObjectLock{}) && !c.Versioning().ObjectLock {
 			return ErrInvalid
 		}
-		if err := cmp.Or(k.checkPath(), t.allow(k, k.current, nil), k.checkReplacing(null)); err != nil {
+		if err := cmp.Or(k.checkPath(), t.allow(k, k.current, nil), k.checkReplacing(null), k.plan(t.Planned)); err != nil {
 			return err
 		}
 		var kept *permissions
@@ -482,9 +497,31 @@ func (k *keyChange) commit() error {
 	return k.b.commit()
 }
 
-// add counts a new version and returns its sequence number. That is partly random, so that a restore does not repeat it.
+// nextSequence returns a number for the key's next version. It is partly random, so that a restore does not repeat it.
+func (k *keyView) nextSequence() uint64 {
+	return max(k.rec.last, uint64(max(time.Now().UnixNano(), NullVersion))) + 1 + rand.Uint64N(1<<20)
+}
+
+// plan lets the version that follows makeRoom get a sequence number, unless that is 0.
+func (k *keyChange) plan(sequence uint64) error {
+	if k.planned = sequence; sequence == 0 {
+		return nil
+	}
+	if k.hasPlain() {
+		k.planned--
+	}
+	if k.planned <= max(k.rec.last, NullVersion) {
+		return ErrOvertaken
+	}
+	return nil
+}
+
+// add counts a new version and returns its sequence number.
 func (k *keyChange) add(null bool) uint64 {
-	k.rec.last = max(k.rec.last, uint64(max(time.Now().UnixNano(), NullVersion))) + 1 + rand.Uint64N(1<<20)
+	k.rec.last = cmp.Or(k.planned, k.nextSequence())
+	if k.planned != 0 {
+		k.planned++
+	}
 	k.rec.count++
 	if null {
 		k.rec.null = k.rec.last

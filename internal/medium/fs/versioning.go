@@ -54,6 +54,12 @@ func (c *Client) Versioning() Versioning {
 	return Versioning{}
 }
 
+// HasObjectLockOf reports whether Object Lock was configured for a medium, and not for one that it is a copy of.
+func (f *FS) HasObjectLockOf(id atoll.MediumID) bool {
+	v := f.history.config.Load()
+	return v != nil && v.ObjectLock && v.Medium == id
+}
+
 // SetVersioning durably changes the configuration. Releases that know no object versions cannot open the file system afterwards.
 func (c *Client) SetVersioning(edit func(*Versioning)) error {
 	f := c.f
