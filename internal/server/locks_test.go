@@ -72,6 +72,29 @@ func wantEvent(t *testing.T, s *Server, text string) {
 	})
 }
 
+// A request with a medium's ID leaves alone the medium that has taken its name.
+func TestVersionCallsAfterSwapOfNames(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		s := start(t, testConfig(t, testDir(t)), Options{})
+		defer mustStop(t, s)
+		c, ctx, ids := client(t, s), t.Context(), map[string]string{}
+		for _, name := range []string{"a", "b"} {
+			ids[name] = createWithByte(t, s, name, 7).String()
+			backup(t, c, "gold", name)
+		}
+		for _, r := range []*atollv1.RenameRequest{{From: "a", To: "c"}, {From: "b", To: "a"}} {
+			succeeds(t)(c.Names.Rename(ctx, r))
+		}
+		lock := lockRequest("a@1", time.Hour)
+		lock.MediumId = ids["a"]
+		want(t, errorOf(c.Versions.UpdateVersion(ctx, lock)), atoll.ErrConflict)
+		want(t, errorOf(c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "a@1", MediumId: ids["a"]})), atoll.ErrConflict)
+		succeeds(t)(c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "a@1", MediumId: ids["b"]}))
+	})
+}
+
 // An administrator tries every call that deletes or replaces data, through a server that is not the primary.
 func TestLockOutlastsAnAdministrator(t *testing.T) {
 	tiertest.Standard(t)

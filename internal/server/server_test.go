@@ -98,7 +98,8 @@ func TestServerRefusals(t *testing.T) {
 	}
 }
 
-// takeAway ends a server's session and has another process own a medium for a moment.
+// takeAway ends a server's session and has another process own a medium for a moment. It returns once the server
+// knows that. Until then a call can still get the old handle, and fail with ErrFenced.
 func takeAway(t *testing.T, s *Server, name string) {
 	t.Helper()
 	ctx := t.Context()
@@ -106,7 +107,7 @@ func takeAway(t *testing.T, s *Server, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old := s.session()
+	old, held := s.session(), s.volumes.Lookup(rec.ID)
 	other, err := s.cat.OpenSession(ctx, catalog.Process{Host: "other"})
 	if err == nil {
 		err = s.cat.EndSession(ctx, old.ID())
@@ -121,6 +122,7 @@ func takeAway(t *testing.T, s *Server, name string) {
 		t.Fatal(err)
 	}
 	eventually(t, "another session", func() bool { return s.session() != old && s.session().Valid() })
+	eventually(t, "the loss is noticed", func() bool { return held == nil || !held.Medium().Valid() })
 }
 
 // Volumes are shared by their users, closed when idle, go on when the session was lost

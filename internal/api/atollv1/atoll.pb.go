@@ -8762,6 +8762,7 @@ type UpdateVersionRequest struct {
 	// Locks the version, or extends its lock. Nobody can shorten or lift a lock. Servers up
 	// to 0.4.0 ignore the field, so check locked_until in the response.
 	LockUntil     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=lock_until,json=lockUntil,proto3" json:"lock_until,omitempty"`
+	MediumId      string                 `protobuf:"bytes,6,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"` // if not empty, the call fails with a conflict unless the name is this medium's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8831,11 +8832,19 @@ func (x *UpdateVersionRequest) GetLockUntil() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *UpdateVersionRequest) GetMediumId() string {
+	if x != nil {
+		return x.MediumId
+	}
+	return ""
+}
+
 type DeleteVersionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME@VERSION, or NAME with all
 	All           bool                   `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	MediumId      string                 `protobuf:"bytes,4,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"` // as in UpdateVersionRequest; servers up to 0.4.0 ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8889,6 +8898,13 @@ func (x *DeleteVersionRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *DeleteVersionRequest) GetMediumId() string {
+	if x != nil {
+		return x.MediumId
+	}
+	return ""
 }
 
 type DeleteVersionResponse struct {
@@ -20232,22 +20248,24 @@ const file_atoll_proto_rawDesc = "" +
 	"cur_parent\x18\x02 \x01(\x04R\tcurParent\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x18\n" +
 	"\arelease\x18\x04 \x01(\x04R\arelease\x12\x1c\n" +
-	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\xe5\x01\n" +
+	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\x82\x02\n" +
 	"\x14UpdateVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\bnew_name\x18\x02 \x01(\tH\x00R\anewName\x88\x01\x01\x12\x17\n" +
 	"\x04memo\x18\x03 \x01(\tH\x01R\x04memo\x88\x01\x01\x12!\n" +
 	"\tprotected\x18\x04 \x01(\bH\x02R\tprotected\x88\x01\x01\x129\n" +
 	"\n" +
-	"lock_until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tlockUntilB\v\n" +
+	"lock_until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tlockUntil\x12\x1b\n" +
+	"\tmedium_id\x18\x06 \x01(\tR\bmediumIdB\v\n" +
 	"\t_new_nameB\a\n" +
 	"\x05_memoB\f\n" +
 	"\n" +
-	"_protected\"U\n" +
+	"_protected\"r\n" +
 	"\x14DeleteVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"v\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1b\n" +
+	"\tmedium_id\x18\x04 \x01(\tR\bmediumId\"v\n" +
 	"\x15DeleteVersionResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\bversions\x18\x02 \x01(\x05R\bversions\x12+\n" +

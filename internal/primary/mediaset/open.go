@@ -173,6 +173,11 @@ func (v *Set) openVolume(ctx context.Context, o *Handle, rec catalog.Medium) (er
 		o.slot.noEngine = Receiving(m.Info()) || m.Info().State == catalog.MediumDetached
 		err = o.slot.open(ctx, v, o.volume, rec)
 	}
+	if err == nil {
+		if err = o.recallObjectLock(ctx); err != nil {
+			o.slot.abort()
+		}
+	}
 	if err != nil {
 		o.volume.Abort()
 	}

@@ -21,6 +21,7 @@ type fakeVersions struct {
 	made    []*atollv1.Version
 	deleted int
 	locks   []string // UpdateVersion was called with these names, and has failed.
+	ids     []string // Updates and deletions have named these media.
 	during  func()   // This runs while a version is made.
 }
 
@@ -35,11 +36,12 @@ func (f *fakeVersions) ListVersions(context.Context, *atollv1.ListVersionsReques
 }
 
 func (f *fakeVersions) UpdateVersion(_ context.Context, r *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
-	f.locks = append(f.locks, r.Name)
+	f.locks, f.ids = append(f.locks, r.Name), append(f.ids, r.MediumId)
 	return nil, atoll.ErrUnsupported
 }
 
-func (f *fakeVersions) DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
+func (f *fakeVersions) DeleteVersion(_ context.Context, r *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
+	f.ids = append(f.ids, r.MediumId)
 	f.deleted++
 	return nil, nil
 }
@@ -104,6 +106,13 @@ func TestFailingLockOfSchedule(t *testing.T) {
 		}
 		if !slices.Equal(versions.locks, []string{"renamed@1", "renamed@2", "renamed@3"}) || versions.deleted != 1 {
 			t.Errorf("it has tried to lock %q, and deleted %d versions", versions.locks, versions.deleted)
+		}
+		if !slices.Equal(versions.ids, slices.Repeat([]string{m.ID.String()}, 4)) { // Another medium may have the name by then.
+			t.Errorf("its requests name the media %q, want %v", versions.ids, m.ID)
+		}
+		versions.made[0].MediumId = (m.ID + 1).String()
+		if err := w.thin(ctx, m, nil, time.Now()); !errors.Is(err, atoll.ErrConflict) || versions.deleted != 1 {
+			t.Errorf("by another medium's list, it has deleted %d versions in all: %v", versions.deleted, err)
 		}
 	})
 }

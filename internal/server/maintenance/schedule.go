@@ -199,7 +199,7 @@ func (w *Worker) thin(ctx context.Context, m catalog.Medium, rules []settings.Ru
 		return err
 	}
 	for _, v := range expired {
-		_, err := w.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: m.Name + "@" + strconv.FormatUint(v.Number, 10)})
+		_, err := w.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: m.Name + "@" + strconv.FormatUint(v.Number, 10), MediumId: m.ID.String()})
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
 		}
@@ -215,6 +215,9 @@ func ExpiredVersions(ctx context.Context, cat *catalog.Catalog, versions Version
 	}
 	byNumber := map[uint64]*atollv1.Version{}
 	for _, v := range list.Versions {
+		if v.MediumId != "" && v.MediumId != m.ID.String() {
+			return nil, fmt.Errorf("another medium has taken the name %q: %w", m.Name, atoll.ErrConflict)
+		}
 		byNumber[v.Number] = v
 	}
 	var expired []*atollv1.Version

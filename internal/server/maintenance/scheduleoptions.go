@@ -63,8 +63,7 @@ func (w *Worker) lock(ctx context.Context, id atoll.MediumID, v *atollv1.Version
 	if err := st.RequireLevel(catalog.LevelLockedVersions, "a lock", atoll.ErrUnsupported); err != nil {
 		return err
 	}
-	// The request names the medium, and another one may have taken the name that it had at the snapshot.
-	rec, err := w.cat.Medium(ctx, id)
+	rec, err := w.cat.Medium(ctx, id) // It may have been renamed since the snapshot.
 	if err != nil {
 		return err
 	}
@@ -72,9 +71,8 @@ func (w *Worker) lock(ctx context.Context, id atoll.MediumID, v *atollv1.Version
 		return fmt.Errorf("lock version %d of %q: %w", v.Number, rec.Name, atoll.ErrNotExist)
 	}
 	until := w.cat.Clock().Now().Add(min(length+extra, st.LongestLock()))
-	locked, err := w.opts.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: fmt.Sprintf("%s@%d", rec.Name, v.Number), LockUntil: timestamppb.New(until)})
-	if err == nil && locked.MediumId != id.String() {
-		return fmt.Errorf("%q was renamed, and version %d of the medium that has its name now is locked instead: %w", rec.Name, v.Number, atoll.ErrConflict)
-	}
+	_, err = w.opts.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{
+		Name: fmt.Sprintf("%s@%d", rec.Name, v.Number), MediumId: id.String(), LockUntil: timestamppb.New(until),
+	})
 	return err
 }

@@ -147,9 +147,9 @@ func (b *Backend) unmake(ctx context.Context, made []*atollv1.Version) error {
 		deleting.Go(func() error {
 			name, no := fmt.Sprintf("%s@%d", v.Medium, v.Number), false
 			if v.Protected {
-				_, errs[i] = b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, Protected: &no})
+				_, errs[i] = b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, MediumId: v.MediumId, Protected: &no})
 			}
-			_, err := b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name})
+			_, err := b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name, MediumId: v.MediumId})
 			errs[i] = errors.Join(errs[i], err)
 			return nil
 		})

@@ -3,14 +3,17 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
 // Some calls get around a lock without deleting a version: they give up disks, or yield the powers of a server. An
@@ -79,6 +82,27 @@ func (b *Backend) guardMedium(ctx context.Context, call string, rec catalog.Medi
 		return nil
 	}
 	return b.requireServerMachine(ctx, call, fmt.Sprintf("%q holds locks", rec.Name))
+}
+
+// recallTimeout bounds the opening of a bucket that is to be removed.
+const recallTimeout = 30 * time.Second
+
+// recallObjectLock opens a bucket before it is removed from restored metadata, which may be older than its Object Lock.
+// Opening puts that back into the record. If the bucket does not open, only an operator can decide.
+func (b *Backend) recallObjectLock(ctx context.Context, rec catalog.Medium) error {
+	if b.cat.State().Generation == 0 || !settings.HasVersionedPages(rec) || rec.HasObjectLock() || b.volumes.IsPrimary(rec.ID) {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, recallTimeout)
+	defer cancel()
+	o, err := b.volumes.Visit(limited, rec)
+	switch {
+	case err == nil:
+		o.Release()
+	case !errors.Is(err, mediaset.ErrMoved): // Otherwise another server has opened it.
+		return b.requireServerMachine(ctx, "the removal of a bucket", fmt.Sprintf("%q does not open, and may have got Object Lock after the metadata's backup", rec.Name))
+	}
+	return nil
 }
 
 // mayUnlock reports whether an operator on a server's machine deletes a locked medium that has lost data, which

@@ -4,7 +4,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -38,28 +37,58 @@ func TestEveryCallIsReviewedForLocks(t *testing.T) {
 	}
 }
 
-func TestEveryGatewayAndJobIsReviewedForLocks(t *testing.T) {
-	table, job, count := lockTable(t), regexp.MustCompile(`(?:periodic\.Job\{\s*Name: |\b(?:step|job)\()"([^"]+)"`), 0
-	review := func(name, file string) {
-		if count++; table[name] == "" {
-			t.Errorf("%q of %s needs a row in docs/reference/locks.md", name, file)
+// eachServerSource calls fn with every file of a server's packages, except tests. The name is relative to internal.
+func eachServerSource(t *testing.T, fn func(name string, source []byte)) {
+	t.Helper()
+	internal := os.DirFS("../..")
+	for _, folder := range []string{"server", "backup", "primary", "gateway", "cluster", "medium", "storage", "catalog"} {
+		err := fs.WalkDir(internal, folder, func(name string, _ fs.DirEntry, err error) error {
+			if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(path.Dir(name), "test") {
+				return err
+			}
+			source, err := fs.ReadFile(internal, name)
+			fn(name, source)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
-	err := filepath.WalkDir("../..", func(file string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && filepath.Dir(file) == filepath.FromSlash("../../gateway") {
-			review("gateway/"+d.Name(), file)
+}
+
+// Every gateway, S3 operation and named job has a row. Other background work has no name, so every package
+// that sets a timer has a row too.
+func TestEveryGatewayAndJobIsReviewedForLocks(t *testing.T) {
+	var (
+		gateway   = regexp.MustCompile(`^gateway/\w+/`)
+		operation = regexp.MustCompile(`(?:\bon(?:Files|Record)\(|\boperation\{name: )"(\w+)"`)
+		job       = regexp.MustCompile(`(?:periodic\.Job\{\s*Name: (?:fmt\.Sprintf\()?|\b(?:step|job)\()"([^"%]*[^"% ])`)
+		timer     = regexp.MustCompile(`\btime\.(?:NewTicker|NewTimer|Tick|AfterFunc)\(|\bretry\.Every\(|\bperiodic\.(?:Loop|Tick|Start)\(`)
+	)
+	table, found := lockTable(t), map[string]int{}
+	review := func(kind, name, file string) {
+		if found[kind]++; table[name] == "" {
+			t.Errorf("the %s %q of %s needs a row in docs/reference/locks.md", kind, name, file)
+			table[name] = "reported"
 		}
-		if err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
-			return err
+	}
+	eachServerSource(t, func(file string, source []byte) {
+		if dir := gateway.FindString(file); dir != "" {
+			review("gateway", path.Clean(dir), file)
+		} else if timer.Match(source) {
+			review("package with a timer", path.Dir(file), file)
 		}
-		source, err := os.ReadFile(file)
 		for _, name := range job.FindAllSubmatch(source, -1) {
-			review(string(name[1]), file)
+			review("job", string(name[1]), file)
 		}
-		return err
+		if path.Dir(file) == "gateway/s3" {
+			for _, name := range operation.FindAllSubmatch(source, -1) {
+				review("operation", "s3:"+string(name[1]), file)
+			}
+		}
 	})
-	if err != nil || count < 30 {
-		t.Errorf("found %d gateways and jobs: %v", count, err)
+	if found["gateway"] == 0 || found["operation"] < 50 || found["job"] < 25 || found["package with a timer"] < 25 {
+		t.Errorf("the patterns no longer fit the sources: they find only %v", found)
 	}
 }
 

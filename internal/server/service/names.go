@@ -169,6 +169,9 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 	o, resumeTarget := catalog.RenameOptions{NoParents: r.NoParents}, func() {}
 	if r.Replace {
 		if target, err := b.cat.MediumByName(ctx, r.To); err == nil { // freeTarget reports errors.
+			if err := b.recallObjectLock(ctx, target); err != nil {
+				return nil, err
+			}
 			resumeTarget = sync.OnceFunc(b.volumes.DelayOpening(target.ID))
 			defer resumeTarget()
 		}

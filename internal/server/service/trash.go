@@ -104,6 +104,9 @@ func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.
 		return rec, err
 	}
 	note.Bytes = b.describe(rec).GetLogBytes()
+	if err := b.recallObjectLock(ctx, rec); err != nil {
+		return rec, err
+	}
 	defer b.volumes.DelayOpening(rec.ID)()
 	for range maxTries {
 		if err := b.unused(ctx, rec); err != nil {
@@ -145,11 +148,19 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 	return b.trashMessage(rec), nil
 }
 
+// requireID returns ErrConflict if a request has named a medium's ID, and the name has led to another.
+func requireID(rec catalog.Medium, id string) error {
+	if id != "" && id != rec.ID.String() {
+		return fmt.Errorf("%s has the id %v, not %.32q: %w", naming.Called(rec), rec.ID, id, atoll.ErrConflict)
+	}
+	return nil
+}
+
 // deleteVolumeHere is DeleteVolume at the primary. The medium goes to the trash, unless TrashKeep is 0
 // and it has no lock, or the caller asks for immediate deletion.
 func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
-	if r.Id != "" && r.Id != rec.ID.String() {
-		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", naming.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
+	if err := requireID(rec, r.Id); err != nil {
+		return nil, err
 	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	purge := r.Now || b.opts.TrashKeep == 0 && b.cat.RefuseLocked(rec) == nil

@@ -341,7 +341,7 @@ func (b *Backend) clones(ctx context.Context, id atoll.MediumID) ([]*atollv1.Chi
 // updateVersionHere is UpdateVersion at the primary.
 func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
 	_, spec, err := naming.SplitSpec(r.Name)
-	if err != nil {
+	if err := cmp.Or(err, requireID(rec, r.MediumId)); err != nil {
 		return nil, err
 	}
 	var out *atollv1.Version
@@ -432,7 +432,7 @@ func (b *Backend) findToDeleteVersion(ctx context.Context, _ string, r *atollv1.
 // deleteVersionHere is DeleteVersion at the primary.
 func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
 	_, spec, err := naming.SplitSpec(r.Name)
-	if err != nil {
+	if err := cmp.Or(err, requireID(rec, r.MediumId)); err != nil {
 		return nil, err
 	}
 	out := &atollv1.DeleteVersionResponse{}
