@@ -49,6 +49,8 @@ var knownBugs = []struct {
 		return open[0].freezeEngine(ctx, func(ctx context.Context) error { return whileFrozen(ctx, open[1:], fn) })
 	}
 	if err := refuseBelowMinimum(open); err != nil { return err`}}},
+	{"early-unlock", []patch{{"internal/medium/fs/versioning.go", "now.Reached(l.end(now)):", "now.Reached(l.end(now)) || BUG && now.Now.After(l.end(now).Add(-time.Minute)):"}}},
+	{"purged-lock", []patch{{"internal/catalog/locks.go", "m.Lock.Holds(now) {\n\t\treturn m.Lock.Refusal", "!BUG && m.Lock.Holds(now) {\n\t\treturn m.Lock.Refusal"}}},
 	{"short-retention", []patch{{"internal/backup/offsite/retention.go", "periods := map[time.Time]bool{}", "periods := map[time.Time]bool{}; if BUG { r.Keep = 1 }"}}},
 }
 

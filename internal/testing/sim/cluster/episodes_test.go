@@ -41,6 +41,9 @@ func (w *world) run() {
 	if w.seed%3 == 1 {
 		w.plan.episodes = append(w.plan.episodes, (*world).unpack)
 	}
+	if w.seed%7 == 4 {
+		w.plan.episodes = append(w.plan.episodes, lockEpisodes(pick(w, troublesUnderLocks...))...)
+	}
 	w.startCluster()
 	w.addRemote()
 	checkAlerts := w.addWebhook()

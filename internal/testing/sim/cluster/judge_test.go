@@ -43,6 +43,7 @@ func (w *world) checkRecovery() {
 	})
 	w.logf("the cluster is healthy")
 	w.diskVanished = false
+	w.checkLocks()
 	concurrently(w.media, func(m *medium) {
 		m.checkMounts()
 		m.checkContents()
@@ -203,12 +204,12 @@ func (d *disk) stamps(cut hosttest.CrashMode) map[string][]storedBlock {
 	return found
 }
 
-// deleteUnknownMedia deletes the media that the run has forgotten, or whose creation seemed to fail.
+// deleteUnknownMedia deletes the media that the run has forgotten, or whose creation seemed to fail, unless they hold locks.
 func (w *world) deleteUnknownMedia() {
 	w.within(w.plan.recovery, "delete media", func() error {
 		list, err := ask(w, w.api().Volumes.ListVolumes, &atollv1.ListVolumesRequest{Kind: "all"})
 		for _, v := range list.GetVolumes() {
-			if !slices.ContainsFunc(w.media, func(m *medium) bool { return m.name == v.Name }) {
+			if !slices.ContainsFunc(w.media, func(m *medium) bool { return m.name == v.Name }) && !w.holdsLocks(v.Name) {
 				err = errors.Join(err, w.deleteMedium(v.Name))
 			}
 		}

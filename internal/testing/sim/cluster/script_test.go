@@ -15,7 +15,7 @@ const (
 	scriptedServers = 3
 )
 
-var scripts = map[string]func(*world){"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking}
+var scripts = map[string]func(*world){"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking, "locks": (*world).runLocks}
 
 // runScript keeps a medium of each kind busy on three servers. One server loses power, and later all do.
 // No seed is sure to draw that, because any change of the product changes a seed's history.
@@ -69,5 +69,31 @@ func TestUnpacking(t *testing.T) {
 	}
 	if !strings.Contains(string(o.trace), coveredMark+"unpacking\n") {
 		t.Error("no archive was unpacked")
+	}
+}
+
+// runLocks has only the episodes of locks_test.go, with all of the operator's actions and a metadata restore.
+func (w *world) runLocks() {
+	w.drawPlan()
+	w.plan.actions = actions
+	w.startCluster()
+	w.addRemote()
+	for _, trouble := range lockEpisodes((*world).loseCatalog) {
+		w.episode(trouble)
+	}
+	w.finish()
+}
+
+// Locked versions and objects outlive the operator's actions, faults and older metadata, and go after their date.
+func TestLocks(t *testing.T) {
+	tiertest.Standard(t)
+	o := program{path: build(t), script: "locks"}.run(tiertest.SeedOr(t, 1))
+	if o.finding != "" {
+		t.Fatalf("%s\n%s", o.finding, o.trace[max(0, len(o.trace)-16<<10):])
+	}
+	for _, name := range []string{"kept lock", "metadata restore", "ended locks"} {
+		if !strings.Contains(string(o.trace), coveredMark+name+"\n") {
+			t.Errorf("the run has no %s", name)
+		}
 	}
 }

@@ -62,6 +62,9 @@ type world struct {
 	rule            *rule    // rule is nil while the cluster has none.
 	copiedByCommand []string // The remote must keep these versions.
 
+	locks []*lock // These were asked for, and may hold.
+	vault *medium // This bucket has Object Lock while there are locks.
+
 	mountPoints []*mountPoint
 	unconfirmed map[fileWrite]int // These writes are running, or have failed.
 	allDurable  bool              // No client has written since all servers crashed, so a reader need not sync.
