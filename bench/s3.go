@@ -30,6 +30,7 @@ const (
 // objectStore is a client of each of a store's servers. Requests take turns at them.
 type objectStore struct {
 	name       string
+	bucket     string
 	servers    []*minio.Core
 	pids       []int
 	transport  *http.Transport
@@ -64,7 +65,7 @@ func (s *objectStore) dial(ctx context.Context, network, addr string) (net.Conn,
 }
 
 func newObjectStore(ctx context.Context, name string, addrs []string, pids []int, key, secret string) (*objectStore, error) {
-	s := &objectStore{name: name, pids: pids}
+	s := &objectStore{name: name, bucket: s3Bucket, pids: pids}
 	s.transport = &http.Transport{
 		DialContext: s.dial, MaxIdleConnsPerHost: 4 * s3Clients, ReadBufferSize: 16 << 10, ResponseHeaderTimeout: 2 * time.Minute,
 		DisableCompression: true, // minio-go's own transport does not ask for gzip either.
@@ -94,12 +95,12 @@ func (s *objectStore) server(turn int64) *minio.Core { return s.servers[turn%int
 
 // put sends an unsigned payload, as clients do over TLS.
 func (s *objectStore) put(ctx context.Context, turn int64, key string, data []byte) error {
-	_, err := s.server(turn).PutObject(ctx, s3Bucket, key, bytes.NewReader(data), int64(len(data)), "", "", minio.PutObjectOptions{DisableContentSha256: true})
+	_, err := s.server(turn).PutObject(ctx, s.bucket, key, bytes.NewReader(data), int64(len(data)), "", "", minio.PutObjectOptions{DisableContentSha256: true})
 	return err
 }
 
 func (s *objectStore) get(ctx context.Context, turn int64, key string, size int) error {
-	body, _, _, err := s.server(turn).GetObject(ctx, s3Bucket, key, minio.GetObjectOptions{})
+	body, _, _, err := s.server(turn).GetObject(ctx, s.bucket, key, minio.GetObjectOptions{})
 	if err != nil {
 		return err
 	}
@@ -111,10 +112,14 @@ func (s *objectStore) get(ctx context.Context, turn int64, key string, size int)
 	return err
 }
 
-// list fetches a full page. It only counts the keys, because decoding the XML would take as long as the fastest servers do.
 func (s *objectStore) list(ctx context.Context, turn int64, prefix, after string) error {
-	query := url.Values{"list-type": {"2"}, "prefix": {prefix}, "start-after": {after}, "max-keys": {fmt.Sprint(s3Page)}}
-	address, err := s.server(turn).Presign(ctx, http.MethodGet, s3Bucket, "", time.Minute, query)
+	return s.fetchPage(ctx, turn, url.Values{"list-type": {"2"}, "prefix": {prefix}, "start-after": {after}}, "<Contents>")
+}
+
+// fetchPage fetches a full page. It only counts the elements, because decoding the XML would take as long as the fastest servers do.
+func (s *objectStore) fetchPage(ctx context.Context, turn int64, query url.Values, element string) error {
+	query.Set("max-keys", fmt.Sprint(s3Page))
+	address, err := s.server(turn).Presign(ctx, http.MethodGet, s.bucket, "", time.Minute, query)
 	if err != nil {
 		return err
 	}
@@ -128,7 +133,7 @@ func (s *objectStore) list(ctx context.Context, turn int64, prefix, after string
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if n := bytes.Count(text, []byte("<Contents>")); err == nil && n != s3Page {
+	if n := bytes.Count(text, []byte(element)); err == nil && n != s3Page {
 		err = fmt.Errorf("%s, with %d keys", resp.Status, n)
 	}
 	return err

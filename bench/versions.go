@@ -45,6 +45,8 @@ var scenarios = []scenario{
 	{"tree", (*versionsBench).tree},
 	{"s3 peers", (*versionsBench).s3Peers},
 	{"s3 listing", (*versionsBench).s3Listing},
+	{"s3 version pages", (*versionsBench).s3VersionPages},
+	{"s3 version rates", (*versionsBench).s3VersionRates},
 	{"s3 uploads", (*versionsBench).s3Uploads},
 	{"memory usual", (*versionsBench).memoryUsual},
 	{"memory tenfold", (*versionsBench).memoryTenfold},
