@@ -15,6 +15,17 @@ func TestCommandsRespectLocks(t *testing.T) {
 	s := startServer(t)
 	s.create("disk", "1G")
 	s.atoll("snapshot", "disk@gold")
+	s.declines("Nobody can undo", "protect", "disk@gold", "--until", "2y")
+	s.declines("Nobody can undo", "schedule", "disk", "yearly=1", "--lock", "2y")
+	if out := s.atoll("versions", "disk") + s.atoll("schedule", "disk"); strings.Contains(out, "lock") {
+		t.Errorf("after a no:\n%s", out)
+	}
+	for _, flags := range []string{"--until 1y", "--until 400d --yes"} {
+		_, shown, wait := onTerminal(t, s.env, strings.Fields("protect disk@gold --server "+s.socket()+" "+flags)...)
+		if wait(); strings.Contains(shown.String(), "[y/N]") || !strings.Contains(shown.String(), "locked until") {
+			t.Errorf("with %s, a terminal shows %s", flags, shown)
+		}
+	}
 	s.atoll("protect", "disk@gold", "--until", "2y") // Without a terminal, nobody is asked.
 	s.atoll("schedule", "disk", "yearly=1")
 	for command, want := range map[string]string{

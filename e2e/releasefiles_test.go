@@ -88,7 +88,7 @@ func (s *stored) unpack(commit string) (index archiveIndex) {
 	return index
 }
 
-// verifyAccess checks that the encrypted media still are encrypted, and that the grant holds.
+// verifyAccess checks that the encrypted media still are encrypted, and that the locks and the grant hold.
 func (s *stored) verifyAccess(index archiveIndex) {
 	s.t.Helper()
 	if len(index.Encrypted) > 0 {
@@ -106,6 +106,11 @@ func (s *stored) verifyAccess(index archiveIndex) {
 		if r := s.try("rm", index.Locked); !strings.Contains(r.err, "is locked") {
 			s.t.Errorf("deleting %s: exit code %d: %s", index.Locked, r.code, r.err)
 		}
+	}
+	if index.Objects != nil {
+		c := s.buckets.client(s.buckets.Full)
+		index.Objects.verifyLocks(s.server, c)
+		index.Objects.verifyContents(s.t, c)
 	}
 	if index.Granted != "" {
 		env := environ(s.dir, "ATOLL_PASSWORD="+alicePassword)

@@ -31,6 +31,7 @@ type archiveIndex struct {
 	Encrypted []string                // These media are encrypted with the key in clusterKeyFile.
 	Granted   string                  // Alice may read this volume of root.
 	Locked    string                  // This version is locked.
+	Objects   *lockedObjects          // The full key of Buckets reaches these versions.
 	Remotes   map[string]storedRemote // The key is the remote's name.
 }
 
@@ -79,6 +80,9 @@ func recordRelease(t *testing.T, commit string) {
 		s.create("locked", "1M")
 		s.atoll("snapshot", index.Locked)
 		s.atoll("protect", index.Locked, "--until", "99y")
+	}
+	if level >= catalog.LevelObjectVersions {
+		index.Objects = fillLockedBucket(t, s.buckets.client(s.buckets.Full))
 	}
 	if level >= catalog.LevelEncryption {
 		index.Encrypted, roots = s.fillEncrypted(), append(roots, clusterKeyFile)
