@@ -37,13 +37,16 @@ func (b *versionsBench) storeKinds() []storeKind {
 	minio := func(osync string) func(context.Context, *cleanups) (*objectStore, error) {
 		return func(ctx context.Context, undo *cleanups) (*objectStore, error) { return b.startMinIO(ctx, undo, osync) }
 	}
-	kinds := []storeKind{
-		{ownStore, false, func(ctx context.Context, undo *cleanups) (*objectStore, error) {
-			s, _, err := b.startAtollS3(ctx, undo)
+	var kinds []storeKind
+	for _, build := range b.binaries() { // The second binary counts as a peer.
+		kinds = append(kinds, storeKind{ownStore + build.suffix, build.suffix != "", func(ctx context.Context, undo *cleanups) (*objectStore, error) {
+			own := &versionsBench{options: b.options}
+			own.bin = build.bin
+			s, _, err := own.startAtollS3(ctx, undo)
 			return s, err
-		}},
-		{"MinIO", true, minio("on")}, {"Garage", true, b.startGarage}, {"radosgw", true, b.startRadosGW},
+		}})
 	}
+	kinds = append(kinds, []storeKind{{"MinIO", true, minio("on")}, {"Garage", true, b.startGarage}, {"radosgw", true, b.startRadosGW}}...)
 	kinds = slices.DeleteFunc(kinds, func(k storeKind) bool { return !b.targets.MatchString(strings.ToLower(k.name)) })
 	if b.targets.String() != "" && b.targets.MatchString("unsynced") { // This is MinIO's default, with which it does not sync its renames.
 		kinds = append(kinds, storeKind{"MinIO unsynced", false, minio("off")})

@@ -88,10 +88,15 @@ func (l *lockedObjects) verifyLocks(s *server, c *minio.Core) {
 	if r := s.try("rm", "--now", "--yes", lockedBucket); r.code == 0 || !strings.Contains(r.err, "Object Lock") {
 		s.t.Errorf("removing the bucket: exit code %d: %s", r.code, r.err)
 	}
+	l.verifyUndeletable(s.t, c)
+}
+
+func (l *lockedObjects) verifyUndeletable(t *testing.T, c *minio.Core) {
+	t.Helper()
 	for _, id := range []string{l.Compliant, l.Default, l.Held} {
-		err := c.RemoveObject(s.t.Context(), lockedBucket, lockedKey, minio.RemoveObjectOptions{VersionID: id, GovernanceBypass: id != l.Default})
+		err := c.RemoveObject(t.Context(), lockedBucket, lockedKey, minio.RemoveObjectOptions{VersionID: id, GovernanceBypass: id != l.Default})
 		if minio.ToErrorResponse(err).Code != "AccessDenied" {
-			s.t.Errorf("deleting version %s: %v", id, err)
+			t.Errorf("deleting version %s: %v", id, err)
 		}
 	}
 }
@@ -104,7 +109,7 @@ func startWithS3(t *testing.T) (*server, *minio.Core) {
 	return b.server, c
 }
 
-// A follower has a bucket's versions and locks, and enforces them from its promotion.
+// A follower has a bucket's versions and locks, and enforces them from its promotion. So does a clone, but it can be removed.
 func TestMirrorOfLockedBucket(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -130,5 +135,11 @@ func TestMirrorOfLockedBucket(t *testing.T) {
 	west.atoll("mirror", "rm", "shop")
 	objects.verifyLocks(west, westS3)
 	objects.verifyContents(t, westS3)
+
+	west.atoll("mv", lockedBucket, "original")
+	west.atoll("clone", "original", lockedBucket)
+	objects.verifyUndeletable(t, westS3)
+	objects.verifyContents(t, westS3)
+	west.atoll("rm", "--now", "--yes", lockedBucket)
 	west.atoll("verify")
 }

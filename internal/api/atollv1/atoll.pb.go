@@ -8157,6 +8157,7 @@ type Version struct {
 	MediumId      string                 `protobuf:"bytes,17,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"`
 	Internal      bool                   `protobuf:"varint,18,opt,name=internal,proto3" json:"internal,omitempty"`                                    // made by the server itself, shown with "all" only
 	LockedUntil   *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"`            // absent unless a lock holds
+	OnlyLocked    bool                   `protobuf:"varint,20,opt,name=only_locked,json=onlyLocked,proto3" json:"only_locked,omitempty"`              // protected is true only because of the lock, and ends with it
 	ChangedBytes  *int64                 `protobuf:"varint,240,opt,name=changed_bytes,json=changedBytes,proto3,oneof" json:"changed_bytes,omitempty"` // data written since the previous visible version; with "changed" only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8323,6 +8324,13 @@ func (x *Version) GetLockedUntil() *timestamppb.Timestamp {
 		return x.LockedUntil
 	}
 	return nil
+}
+
+func (x *Version) GetOnlyLocked() bool {
+	if x != nil {
+		return x.OnlyLocked
+	}
+	return false
 }
 
 func (x *Version) GetChangedBytes() int64 {
@@ -20183,7 +20191,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rdamaged_bytes\x18\x04 \x01(\x03R\fdamagedBytes\x12%\n" +
 	"\x0erepaired_bytes\x18\x05 \x01(\x03R\rrepairedBytes\x12\x1a\n" +
 	"\bproblems\x18\x06 \x03(\tR\bproblems\x12\x1c\n" +
-	"\tunchecked\x18\a \x03(\tR\tunchecked\"\xdb\x05\n" +
+	"\tunchecked\x18\a \x03(\tR\tunchecked\"\xfc\x05\n" +
 	"\aVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -20208,7 +20216,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06medium\x18\x10 \x01(\tR\x06medium\x12\x1b\n" +
 	"\tmedium_id\x18\x11 \x01(\tR\bmediumId\x12\x1a\n" +
 	"\binternal\x18\x12 \x01(\bR\binternal\x12=\n" +
-	"\flocked_until\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12)\n" +
+	"\flocked_until\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12\x1f\n" +
+	"\vonly_locked\x18\x14 \x01(\bR\n" +
+	"onlyLocked\x12)\n" +
 	"\rchanged_bytes\x18\xf0\x01 \x01(\x03H\x00R\fchangedBytes\x88\x01\x01\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -68,7 +68,7 @@ func TestRemovedVersions(t *testing.T) {
 
 // lockedAtSource returns a follower's state with one version, and a source that has locked it.
 func lockedAtSource(until time.Time) (sourceVersions, medium.State) {
-	src := sourceVersions{"origin": {Protected: true, LockedUntil: timestamppb.New(until)}}
+	src := sourceVersions{"origin": {Protected: true, OnlyLocked: true, LockedUntil: timestamppb.New(until)}}
 	return src, medium.State{Versions: []medium.Version{{Number: 1, Props: map[string]string{propOrigin: "origin"}}}}
 }
 
@@ -84,12 +84,11 @@ func TestLockDoesNotBecomeProtection(t *testing.T) {
 	if !protects(false) {
 		t.Error("a copy that cannot be locked is not protected")
 	}
-	if !protects(true) {
-		t.Error("a lock ends the protection of a copy")
+	if protects(true) {
+		t.Error("the protection that stood in for a lock outlasts an upgrade")
 	}
-	src["origin"].LockedUntil, st.Versions[0].Flags = nil, 0
-	if !protects(true) {
-		t.Error("the source's protection does not arrive after its lock")
+	if src["origin"].OnlyLocked = false; !protects(true) {
+		t.Error("the protection of a locked version does not arrive")
 	}
 }
 

@@ -174,7 +174,7 @@ func (m *Image) Versions(ctx context.Context) ([]transfer.Version, error) {
 	}
 	out := make([]transfer.Version, 0, len(r.Versions))
 	for _, v := range r.Versions {
-		protected := v.Protected && v.LockedUntil == nil // A lock must not become a protection that never ends.
+		protected := v.Protected && !v.OnlyLocked // A lock must not become a protection that never ends.
 		out = append(out, transfer.Version{Name: SnapName(v), Size: ExactSize(v.Properties, v.SizeBytes), Protected: protected})
 	}
 	return out, nil

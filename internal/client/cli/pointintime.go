@@ -105,7 +105,7 @@ const (
 // foldDense replaces the inner rows of each dense run with one row. Row i shows version i.
 func foldDense(r *atollv1.ListVersionsResponse, rows [][]string) (folded [][]string) {
 	plain := func(v *atollv1.Version) bool {
-		marked := v.Name != "" || v.Last || v.Release || v.Protected && v.LockedUntil == nil || len(v.Children) > 0 || v.Number == r.CurParent
+		marked := v.Name != "" || v.Last || v.Release || v.Protected && !v.OnlyLocked || len(v.Children) > 0 || v.Number == r.CurParent
 		return v.Properties["schedule"] != "" && !marked
 	}
 	continues := func(before, v *atollv1.Version) bool {

@@ -198,7 +198,7 @@ func notes(v *atollv1.Version, curParent, last, before uint64) string {
 	}
 	add(v.Last, "last")
 	add(v.Release, "release")
-	add(v.Protected && v.LockedUntil == nil, "protected")
+	add(v.Protected && !v.OnlyLocked, "protected")
 	add(v.LockedUntil != nil, lockText(v.LockedUntil))
 	add(v.Deleting, "deleting")
 	add(v.Internal, "internal")

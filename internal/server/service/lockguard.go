@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -41,6 +43,9 @@ func endangersLocks(request any) bool {
 		return q.Server != ""
 	case *atollv1.SalvageVolumeRequest:
 		return !q.DryRun
+	case interface{ GetRemote() *atollv1.Remote }: // An S3 store gets no file's text, and is no path on a server.
+		scheme, _, _ := strings.Cut(q.GetRemote().GetAddress(), "://")
+		return !slices.Contains([]string{"s3", "https", "http"}, scheme)
 	case *atollv1.DiscardSegmentsRequest, *atollv1.SetConfigRequest: // They ask requireServerMachine themselves.
 		return false
 	}

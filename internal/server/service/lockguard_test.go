@@ -101,3 +101,15 @@ func TestFullClusterNamesItsLocks(t *testing.T) {
 		t.Errorf("a cluster with space or without locks has the notes %v", notes)
 	}
 }
+
+func TestOnlyS3StoresCanBeAddedFromAnywhere(t *testing.T) {
+	for address, want := range map[string]bool{
+		"s3://bucket": false, "https://store.example/bucket": false, "http://store.example/bucket": false,
+		"/mnt/a": true, "file:///mnt/a": true, "FILE:/mnt/a": true, "/s3://a": true, "atoll://east.example": true, "": true,
+	} {
+		remote := &atollv1.Remote{Address: address}
+		if endangersLocks(&atollv1.AddRemoteRequest{Remote: remote}) != want || endangersLocks(&atollv1.CheckRemoteRequest{Remote: remote}) != want {
+			t.Errorf("%q needs a server's machine: want %v", address, want)
+		}
+	}
+}

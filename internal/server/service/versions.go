@@ -90,7 +90,8 @@ func describeVersion(rec catalog.Medium, v medium.Version, last, release uint64,
 		Internal: v.Flags&medium.FlagInternal != 0, Children: children, Group: v.Props[propGroup],
 		Medium: rec.Name, MediumId: rec.ID.String(), LockedUntil: lockedUntil(v.Lock(), now),
 	}
-	out.Protected = out.Protected || out.LockedUntil != nil // Programs that know no locks then leave it alone.
+	out.OnlyLocked = !out.Protected && out.LockedUntil != nil
+	out.Protected = out.Protected || out.OnlyLocked // Programs that know no locks then leave it alone.
 	if rec.Kind != catalog.KindVolume {
 		out.SizeBytes = 0 // only addresses
 	}

@@ -149,7 +149,7 @@ func (r *rbdCall) protect(yes bool) error {
 		case errors.Is(err, errNoSnap):
 			err = syscall.ENOENT
 		case err != nil:
-		case v.Protected == yes && v.LockedUntil == nil: // A locked version is listed as protected in any case.
+		case v.Protected == yes && !v.OnlyLocked: // A locked version is listed as protected in any case.
 			err = already
 		default:
 			_, err = c.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: cli.Numbered(s.Name, v), Protected: &yes})
