@@ -16,6 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const enableVersions = "<V><Status>Enabled</Status></V>"
@@ -290,6 +291,7 @@ func TestExistingBucketDoesNotPassForALockedOne(t *testing.T) {
 }
 
 func TestVersionPageCostsTheSame(t *testing.T) {
+	tiertest.Standard(t)
 	const few, many = 100, 2000
 	for name, c := range map[string]struct {
 		key     func(n int) string

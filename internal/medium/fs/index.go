@@ -125,11 +125,22 @@ func (ix *index) scan(from, to []byte, fn func(k, v []byte) (bool, error)) error
 
 // scanCounting is scan, and returns how many of its steps have led to no record.
 func (ix *index) scanCounting(from, to []byte, fn func(k, v []byte) (bool, error)) (wasted int, err error) {
+	return ix.scanBy((*pebble.Iterator).Next, from, to, fn)
+}
+
+// scanRewritten is scan for keys that are set again and again. Next would step over every value that a key has had
+// since the last flush, and NextPrefix seeks past them.
+func (ix *index) scanRewritten(from, to []byte, fn func(k, v []byte) (bool, error)) error {
+	_, err := ix.scanBy((*pebble.Iterator).NextPrefix, from, to, fn)
+	return err
+}
+
+func (ix *index) scanBy(next func(*pebble.Iterator) bool, from, to []byte, fn func(k, v []byte) (bool, error)) (wasted int, err error) {
 	it, err := ix.iter(from, to)
 	if err != nil {
 		return 0, err
 	}
-	for more := it.First(); more; more = more && err == nil && it.Next() {
+	for more := it.First(); more; more = more && err == nil && next(it) {
 		v, verr := it.ValueAndErr()
 		if verr != nil {
 			break // the iterator keeps it

@@ -338,7 +338,7 @@ func (c *Client) VersionedKeys(from string, limit int) (keys []string, err error
 		return nil, err
 	}
 	defer c.f.exit()
-	err = c.f.index.scan(recordKey(from), []byte{keyObject + 1}, func(k, _ []byte) (bool, error) {
+	err = c.f.index.scanRewritten(recordKey(from), []byte{keyObject + 1}, func(k, _ []byte) (bool, error) {
 		keys = append(keys, string(k[1:]))
 		return len(keys) < limit, nil
 	})
