@@ -65,6 +65,9 @@ func (g *guarded) stall(r *http.Request, meanwhile func(version string)) (body, 
 
 	r = r.WithContext(ctx)
 	r.URL.Host, r.RequestURI = entry.Listener.Addr().String(), ""
+	if r.ContentLength == 0 {
+		r.Body = http.NoBody // The client would leave out Content-Length, which is signed.
+	}
 	resp, err := entry.Client().Do(r)
 	no(t, err)
 	defer resp.Body.Close()
