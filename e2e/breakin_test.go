@@ -23,13 +23,14 @@ type breakIn struct {
 	env            []string // It has no credential.
 }
 
-// shellPrelude stops a script at its first failure. A command after "refused TEXT" must fail and print that text.
+// shellPrelude stops a script at its first failure. A command after "refused TEXT" must fail and print that text, or the script fails at its end.
 const shellPrelude = `set -euo pipefail
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+wrong=0
 refused() {
 	local out
-	if out=$("${@:2}" 2>&1); then echo "not refused: ${*:2}: $out" >&2; exit 1; fi
-	grep -qi -- "$1" <<<"$out" || { echo "refused without \"$1\": ${*:2}: $out" >&2; exit 1; }
+	if out=$("${@:2}" 2>&1); then echo "not refused: ${*:2}: $out" >&2; wrong=1; return; fi
+	grep -qi -- "$1" <<<"$out" || { echo "refused without \"$1\": ${*:2}: $out" >&2; wrong=1; }
 }
 use_key() {
 	export "$@"
@@ -64,7 +65,7 @@ func newBreakIn(t *testing.T) *breakIn {
 
 func (b *breakIn) script(text string, env ...string) string {
 	b.t.Helper()
-	r := command(b.t, slices.Concat(b.env, env), "", "bash", "-c", shellPrelude+`cd "$HOME"`+"\n"+text)
+	r := command(b.t, slices.Concat(b.env, env), "", "bash", "-c", shellPrelude+`cd "$HOME"`+"\n"+text+"\nexit $wrong")
 	if r.code != 0 {
 		b.t.Fatalf("the script fails:\n%s%s", r.out, r.err)
 	}
@@ -96,7 +97,6 @@ const deleteObjects = `
 echo junk >junk
 rclone copyto junk :s3:backups/tree/large
 aws s3 rm --recursive --quiet s3://backups
-mc cp -q junk store/backups/by-mc/in-its-place
 refused 'locked\|legal hold' mc rm -r --force --versions store/backups
 refused 'locked\|legal hold\|not empty' rclone purge :s3:backups
 refused 'locked\|legal hold\|not empty' mc rb --force store/backups
@@ -106,13 +106,13 @@ refused 'locked' aws s3api put-object-retention --bucket backups --key tree/smal
 
 const withBackupKey = `
 use_key $(cat backup.key)
-restic forget --prune "$(restic list snapshots -q)"
+restic forget -q --prune "$(restic list snapshots -q)"
 ` + deleteObjects + `
 refused 'locked' mc rm --bypass --version-id "$(version_of backups/governed)" store/backups/governed
-refused 'legal hold' mc legalhold clear --version-id "$(version_of backups/held)" store/backups/held
+refused 'legal hold' aws s3api put-object-legal-hold --bucket backups --key held --version-id "$(version_of backups/held)" --legal-hold Status=OFF
 refused 'denied\|limited' mc retention clear --default store/backups
 refused 'denied\|limited' mc version suspend store/backups
-refused 'denied\|limited' mc rm store/plain/small
+refused 'permissions' mc rm store/plain/small
 `
 
 const withAdminPassword = `
@@ -124,6 +124,8 @@ refused 'Object Lock' mc version suspend store/backups
 aws s3api put-object-legal-hold --bucket backups --key held --version-id "$(version_of backups/held)" --legal-hold Status=OFF
 refused 'locked' mc rm -r --force --versions --bypass store/backups
 mc rb --force store/plain
+mc rm store/backups/by-mc
+mc cp -q junk store/backups/by-mc/a-directory-in-its-place
 for i in 1 2; do mc cp -q junk store/backups/restic/config; done
 
 refused 'Object Lock' atoll restore backups@early --discard

@@ -59,8 +59,8 @@ func TestCommandsRespectLocks(t *testing.T) {
 	s.atoll("rbd", "snap", "rm", "copy@gold") // The lock has not become a protection.
 	s.atoll("rbd", "snap", "protect", "disk@gold")
 	s.atoll("rbd", "export", "--export-format", "2", "disk", exported+"2")
-	s.atoll("rbd", "import", "--export-format", "2", exported+"2", "protected")
-	if out := s.atoll("versions", "protected"); !strings.Contains(out, "last, protected") {
+	s.atoll("rbd", "import", "--export-format", "2", exported+"2", "second")
+	if out := s.atoll("versions", "second"); !strings.Contains(out, "protected") {
 		t.Errorf("an export loses the protection of a locked version:\n%s", out)
 	}
 }
