@@ -162,7 +162,7 @@ atoll trash purge --all --yes
 refused 'own machine' atoll config set max-lock 100y
 refused 'own machine' atoll token create
 refused 'own machine' atoll cluster backup stolen.meta
-refused 'own machine' atoll node remove 1 --lost --yes
+refused 'drain it first' atoll node remove 1 --lost --yes
 atoll s3 key revoke "$(sed -n 's/^AWS_ACCESS_KEY_ID=//p' backup.key)"
 atoll user rm backup
 echo 'a new password' | atoll user passwd root
