@@ -204,6 +204,9 @@ func (w *world) outliveLocks() {
 	w.logf("episode: end of the locks")
 	concurrently(w.media, (*medium).pause)
 	concurrently(filter(w.media, func(m *medium) bool { return w.holdsLocks(m.name) }), w.forget)
+	for _, l := range filter(w.locks, (*lock).holds) { // No client keeps the media busy now.
+		_ = l.refuses("the removal of its medium", w.deleteMedium(l.m.name))
+	}
 	limit := lockLength + time.Since(w.began) + w.plan.recovery // Older metadata postpone a lock by their age.
 	concurrently(w.locks, func(l *lock) {
 		w.within(limit, fmt.Sprint("the lock of ", l, " ends"), func() error { return unlessAbsent(nil, l.delete()) })
