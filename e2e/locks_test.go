@@ -15,6 +15,17 @@ func TestCommandsRespectLocks(t *testing.T) {
 	s := startServer(t)
 	s.create("disk", "1G")
 	s.atoll("snapshot", "disk@gold")
+	s.declines("Nobody can undo", "protect", "disk@gold", "--until", "2y")
+	s.declines("Nobody can undo", "schedule", "disk", "yearly=1", "--lock", "2y")
+	if out := s.atoll("versions", "disk") + s.atoll("schedule", "disk"); strings.Contains(out, "lock") {
+		t.Errorf("after a no:\n%s", out)
+	}
+	for _, flags := range []string{"--until 1y", "--until 400d --yes"} {
+		_, shown, wait := onTerminal(t, s.env, strings.Fields("protect disk@gold --server "+s.socket()+" "+flags)...)
+		if wait(); strings.Contains(shown.String(), "[y/N]") || !strings.Contains(shown.String(), "locked until") {
+			t.Errorf("with %s, a terminal shows %s", flags, shown)
+		}
+	}
 	s.atoll("protect", "disk@gold", "--until", "2y") // Without a terminal, nobody is asked.
 	s.atoll("schedule", "disk", "yearly=1")
 	for command, want := range map[string]string{
@@ -47,4 +58,9 @@ func TestCommandsRespectLocks(t *testing.T) {
 	s.atoll("rbd", "import", "--export-format", "2", exported, "copy")
 	s.atoll("rbd", "snap", "rm", "copy@gold") // The lock has not become a protection.
 	s.atoll("rbd", "snap", "protect", "disk@gold")
+	s.atoll("rbd", "export", "--export-format", "2", "disk", exported+"2")
+	s.atoll("rbd", "import", "--export-format", "2", exported+"2", "second")
+	if out := s.atoll("versions", "second"); !strings.Contains(out, "protected") {
+		t.Errorf("an export loses the protection of a locked version:\n%s", out)
+	}
 }
