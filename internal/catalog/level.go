@@ -71,6 +71,7 @@ const (
 	// Level 8 is not released yet.
 
 	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
+	LevelRemoteLocks    = 8 // A rule can lock its copies, and a remote can show a store's past. Older servers would ignore both.
 	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.
 )
 

@@ -20,6 +20,7 @@ const (
 	JobRestore RemoteJobKind = "restore"
 	JobVerify  RemoteJobKind = "verify"
 	JobPrune   RemoteJobKind = "prune"
+	JobLock    RemoteJobKind = "lock" // It sets and extends the locks of a rule's copies, and needs LevelRemoteLocks.
 )
 
 // RemoteJob is a long-running operation on an object store. It outlives the server that runs it: another one

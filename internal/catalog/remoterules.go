@@ -27,7 +27,7 @@ type RemoteRule struct {
 	// Keep is a schedule. Its shortest period says how often to copy, and all of it what the store retains.
 	Keep string `json:"keep"`
 	RuleOptions
-	// A paused rule neither makes nor deletes copies.
+	// A paused rule neither makes nor deletes copies, but keeps them locked.
 	Paused bool `json:"paused,omitempty"`
 
 	// State is meaningful only in this cluster.
@@ -44,10 +44,12 @@ type RuleOptions struct {
 	TimeZone string `json:"timeZone,omitempty"`
 	// KeepDeleted is how long the copies of a purged medium stay after its removal, or 0 for no limit.
 	KeepDeleted time.Duration `json:"keepDeleted,omitempty"`
+	// Lock is how far ahead the store's Object Lock must keep the rule's copies, or 0. It needs LevelRemoteLocks.
+	Lock time.Duration `json:"lock,omitempty"`
 }
 
 func (o RuleOptions) equal(other RuleOptions) bool {
-	return slices.Equal(o.Exclude, other.Exclude) && o.At == other.At && o.TimeZone == other.TimeZone && o.KeepDeleted == other.KeepDeleted
+	return slices.Equal(o.Exclude, other.Exclude) && o.At == other.At && o.TimeZone == other.TimeZone && o.KeepDeleted == other.KeepDeleted && o.Lock == other.Lock
 }
 
 // RuleState is what a cluster records while it follows a rule.
@@ -61,6 +63,8 @@ type RuleState struct {
 	// Partial says that not all media have got a job of that group, and Error says why.
 	Partial bool   `json:"partial,omitempty"`
 	Error   string `json:"error,omitempty"`
+
+	Locks RuleLocks `json:"locks,omitzero"`
 }
 
 // Covers reports whether the rule applies to the medium that has a name.
@@ -95,6 +99,9 @@ func (r RemoteRule) SameSettings(other RemoteRule) bool {
 
 // CheckRule returns why the cluster cannot have a rule. It does not parse the schedule.
 func (st *State) CheckRule(r RemoteRule) error {
+	if err := st.checkRuleLock(r.Lock); err != nil {
+		return err
+	}
 	if !r.equal(RuleOptions{}) {
 		const what = "a rule with a time, exclusions or a limit for deleted media"
 		if err := st.RequireLevel(LevelRuleOptions, what, atoll.ErrVersion); err != nil {
@@ -125,6 +132,7 @@ func (st *State) CheckRule(r RemoteRule) error {
 // ErrNotExist if the remote is gone, and ErrVersion below LevelRules.
 func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
 	r.State = RuleState{Since: now()}
+	r.State.Locks = NewRuleLocks(r.Lock, r.State.Since)
 	err := c.State().CheckRule(r)
 	switch st := c.State(); {
 	case err != nil:

@@ -12491,7 +12491,7 @@ type Task struct {
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=started,proto3" json:"started,omitempty"`
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=ended,proto3" json:"ended,omitempty"`
-	Remote        *RemoteWork            `protobuf:"bytes,120,opt,name=remote,proto3" json:"remote,omitempty"` // of the kinds copy, restore, verify and prune
+	Remote        *RemoteWork            `protobuf:"bytes,120,opt,name=remote,proto3" json:"remote,omitempty"` // of the kinds copy, restore, verify, prune and lock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12805,6 +12805,7 @@ type Remote struct {
 	VirtualHost     bool                   `protobuf:"varint,202,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"` // send requests to BUCKET.HOST
 	Store           string                 `protobuf:"bytes,203,opt,name=store,proto3" json:"store,omitempty"`                                 // only from AddRemote: "found" or "created"
 	Versioned       bool                   `protobuf:"varint,204,opt,name=versioned,proto3" json:"versioned,omitempty"`                        // only from AddRemote: the bucket keeps deleted objects
+	AsOf            *timestamppb.Timestamp `protobuf:"bytes,205,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`                       // read a bucket with versioning as it was then; implies read_only
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -12956,6 +12957,13 @@ func (x *Remote) GetVersioned() bool {
 		return x.Versioned
 	}
 	return false
+}
+
+func (x *Remote) GetAsOf() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AsOf
+	}
+	return nil
 }
 
 // CopyState says how current a medium's copy at a remote is.
@@ -13186,27 +13194,29 @@ func (x *RemoteSummary) GetOldest() *CopyState {
 
 // Copy is a version of a medium in a store.
 type Copy struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the medium, when it was copied
-	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
-	Owner         string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
-	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
-	VersionName   string                 `protobuf:"bytes,6,opt,name=version_name,json=versionName,proto3" json:"version_name,omitempty"`
-	Memo          string                 `protobuf:"bytes,7,opt,name=memo,proto3" json:"memo,omitempty"`
-	Time          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=time,proto3" json:"time,omitempty"` // when the version was made
-	Finished      *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finished,proto3" json:"finished,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume
-	UsedBytes     int64                  `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // that a restore writes
-	SentBytes     int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
-	Scheduled     bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
-	Damaged       bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"`                                     // CLUSTER/MEDIUM, by their ids
-	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`                                       // common to versions that were made at one moment
-	CurrentName   string                 `protobuf:"bytes,17,opt,name=current_name,json=currentName,proto3" json:"current_name,omitempty"`        // the medium's last known name
-	MediumDeleted bool                   `protobuf:"varint,18,opt,name=medium_deleted,json=mediumDeleted,proto3" json:"medium_deleted,omitempty"` // the medium is known to be deleted or in the trash
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Id                 string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name               string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the medium, when it was copied
+	Kind               string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Owner              string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Version            uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	VersionName        string                 `protobuf:"bytes,6,opt,name=version_name,json=versionName,proto3" json:"version_name,omitempty"`
+	Memo               string                 `protobuf:"bytes,7,opt,name=memo,proto3" json:"memo,omitempty"`
+	Time               *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=time,proto3" json:"time,omitempty"` // when the version was made
+	Finished           *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finished,proto3" json:"finished,omitempty"`
+	SizeBytes          int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume
+	UsedBytes          int64                  `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // that a restore writes
+	SentBytes          int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
+	Scheduled          bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
+	Damaged            bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Source             string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"`                                                     // CLUSTER/MEDIUM, by their ids
+	Group              string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`                                                       // common to versions that were made at one moment
+	CurrentName        string                 `protobuf:"bytes,17,opt,name=current_name,json=currentName,proto3" json:"current_name,omitempty"`                        // the medium's last known name
+	MediumDeleted      bool                   `protobuf:"varint,18,opt,name=medium_deleted,json=mediumDeleted,proto3" json:"medium_deleted,omitempty"`                 // the medium is known to be deleted or in the trash
+	LockedUntil        *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"`                        // the store's Object Lock keeps all that it needs until then
+	VersionLockedUntil *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=version_locked_until,json=versionLockedUntil,proto3" json:"version_locked_until,omitempty"` // the lock that its version had when it was copied
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Copy) Reset() {
@@ -13363,6 +13373,20 @@ func (x *Copy) GetMediumDeleted() bool {
 		return x.MediumDeleted
 	}
 	return false
+}
+
+func (x *Copy) GetLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockedUntil
+	}
+	return nil
+}
+
+func (x *Copy) GetVersionLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.VersionLockedUntil
+	}
+	return nil
 }
 
 // RemoteWork is what a task of a remote reports beside its progress.
@@ -14171,6 +14195,9 @@ type RemoteRule struct {
 	At            string                 `protobuf:"bytes,11,opt,name=at,proto3" json:"at,omitempty"`
 	TimeZone      string                 `protobuf:"bytes,12,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
 	KeepDeleted   *durationpb.Duration   `protobuf:"bytes,13,opt,name=keep_deleted,json=keepDeleted,proto3" json:"keep_deleted,omitempty"`
+	Lock          *durationpb.Duration   `protobuf:"bytes,14,opt,name=lock,proto3" json:"lock,omitempty"`
+	LockedUntil   *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"` // of the copies that it had when it last locked them
+	LockError     string                 `protobuf:"bytes,16,opt,name=lock_error,json=lockError,proto3" json:"lock_error,omitempty"`       // why it cannot lock them now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14296,6 +14323,27 @@ func (x *RemoteRule) GetKeepDeleted() *durationpb.Duration {
 	return nil
 }
 
+func (x *RemoteRule) GetLock() *durationpb.Duration {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetLockedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LockedUntil
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetLockError() string {
+	if x != nil {
+		return x.LockError
+	}
+	return ""
+}
+
 // UnprotectedMedia are those that no active rule, remote schedule or mirror covers.
 type UnprotectedMedia struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -14360,6 +14408,7 @@ type SetRemoteRuleRequest struct {
 	At            string                 `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`                                      // HH:MM, when days, weeks, months and years begin; empty: 00:00
 	TimeZone      string                 `protobuf:"bytes,8,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`          // of that time, such as Europe/Berlin; empty: UTC
 	KeepDeleted   *durationpb.Duration   `protobuf:"bytes,9,opt,name=keep_deleted,json=keepDeleted,proto3" json:"keep_deleted,omitempty"` // how long the copies of a deleted medium stay; absent: until they are forgotten
+	Lock          *durationpb.Duration   `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`                                 // keep the copies locked in the store for at least this long ahead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14453,6 +14502,13 @@ func (x *SetRemoteRuleRequest) GetTimeZone() string {
 func (x *SetRemoteRuleRequest) GetKeepDeleted() *durationpb.Duration {
 	if x != nil {
 		return x.KeepDeleted
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleRequest) GetLock() *durationpb.Duration {
+	if x != nil {
+		return x.Lock
 	}
 	return nil
 }
@@ -20558,7 +20614,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x84\x04\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xb6\x04\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -20577,7 +20633,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
 	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
 	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
-	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\xd6\x03\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\x120\n" +
+	"\x05as_of\x18\xcd\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\"\xd6\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -20599,7 +20656,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
 	"\aoverdue\x18\x03 \x01(\x05R\aoverdue\x12+\n" +
-	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\x9a\x04\n" +
+	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\xa7\x05\n" +
 	"\x04Copy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -20622,7 +20679,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
 	"\x05group\x18\x10 \x01(\tR\x05group\x12!\n" +
 	"\fcurrent_name\x18\x11 \x01(\tR\vcurrentName\x12%\n" +
-	"\x0emedium_deleted\x18\x12 \x01(\bR\rmediumDeleted\"\xf8\x01\n" +
+	"\x0emedium_deleted\x18\x12 \x01(\bR\rmediumDeleted\x12=\n" +
+	"\flocked_until\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12L\n" +
+	"\x14version_locked_until\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x12versionLockedUntil\"\xf8\x01\n" +
 	"\n" +
 	"RemoteWork\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
@@ -20677,7 +20736,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
 	"\x03off\x18\x04 \x01(\bR\x03off\x12\x1b\n" +
-	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x92\x03\n" +
+	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x9f\x04\n" +
 	"\n" +
 	"RemoteRule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -20693,10 +20752,14 @@ const file_atoll_proto_rawDesc = "" +
 	" \x03(\tR\aexclude\x12\x0e\n" +
 	"\x02at\x18\v \x01(\tR\x02at\x12\x1b\n" +
 	"\ttime_zone\x18\f \x01(\tR\btimeZone\x12<\n" +
-	"\fkeep_deleted\x18\r \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\">\n" +
+	"\fkeep_deleted\x18\r \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\x12-\n" +
+	"\x04lock\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\x04lock\x12=\n" +
+	"\flocked_until\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12\x1d\n" +
+	"\n" +
+	"lock_error\x18\x10 \x01(\tR\tlockError\">\n" +
 	"\x10UnprotectedMedia\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x05R\x05count\x12\x14\n" +
-	"\x05names\x18\x02 \x03(\tR\x05names\"\x83\x02\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"\xb2\x02\n" +
 	"\x14SetRemoteRuleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -20706,7 +20769,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\aexclude\x18\x06 \x03(\tR\aexclude\x12\x0e\n" +
 	"\x02at\x18\a \x01(\tR\x02at\x12\x1b\n" +
 	"\ttime_zone\x18\b \x01(\tR\btimeZone\x12<\n" +
-	"\fkeep_deleted\x18\t \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\"\x91\x01\n" +
+	"\fkeep_deleted\x18\t \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\x12-\n" +
+	"\x04lock\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x04lock\"\x91\x01\n" +
 	"\x19ListExpiringCopiesRequest\x122\n" +
 	"\x04rule\x18\x01 \x01(\v2\x1e.atoll.v1.SetRemoteRuleRequestR\x04rule\x12@\n" +
 	"\tschedules\x18\x02 \x03(\v2\".atoll.v1.SetRemoteScheduleRequestR\tschedules\"W\n" +
@@ -21721,375 +21786,381 @@ var file_atoll_proto_depIdxs = []int32{
 	190, // 114: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
 	224, // 115: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
 	302, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	302, // 117: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	302, // 118: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	301, // 119: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	196, // 120: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	302, // 121: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	302, // 122: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	226, // 123: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 124: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	190, // 125: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	201, // 126: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	302, // 127: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	195, // 128: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 129: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 130: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	197, // 131: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	196, // 132: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	301, // 133: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	302, // 134: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	301, // 135: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 136: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	214, // 137: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	211, // 138: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	212, // 139: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	212, // 140: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	213, // 141: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	198, // 142: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	198, // 143: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	301, // 144: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	302, // 145: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	301, // 146: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	227, // 147: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	302, // 148: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	301, // 149: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	232, // 150: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	301, // 151: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	302, // 152: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	302, // 153: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	301, // 154: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	239, // 155: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	302, // 156: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	240, // 157: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	240, // 158: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	240, // 159: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	240, // 160: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	240, // 161: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	302, // 162: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 163: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	27,  // 164: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	247, // 165: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	250, // 166: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	302, // 167: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	301, // 168: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	302, // 169: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 170: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	301, // 171: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 172: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	301, // 173: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 174: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	301, // 175: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 176: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	266, // 177: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	300, // 178: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	301, // 179: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	302, // 180: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	266, // 181: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	144, // 182: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	275, // 183: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	302, // 184: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	278, // 185: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	302, // 186: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	278, // 187: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	281, // 188: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	302, // 189: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	281, // 190: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	301, // 191: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	302, // 192: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	302, // 193: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	301, // 194: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	286, // 195: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	286, // 196: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 197: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 198: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 199: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 200: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 201: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 202: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 203: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 204: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 205: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 206: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 207: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 208: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 209: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 210: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 211: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 212: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 213: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 214: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 215: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 216: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 217: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 218: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 219: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 220: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 221: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 222: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 223: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 224: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 225: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 226: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 227: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 228: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 229: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 230: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 231: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	106, // 232: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	112, // 233: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	116, // 234: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	113, // 235: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	117, // 236: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	118, // 237: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	120, // 238: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	107, // 239: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	108, // 240: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	109, // 241: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	111, // 242: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	96,  // 243: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	98,  // 244: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	100, // 245: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	102, // 246: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	104, // 247: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 248: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	123, // 249: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	125, // 250: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	127, // 251: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	128, // 252: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	130, // 253: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	131, // 254: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	133, // 255: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	134, // 256: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	136, // 257: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	137, // 258: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	138, // 259: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	141, // 260: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	145, // 261: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	147, // 262: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	149, // 263: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	150, // 264: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	152, // 265: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	155, // 266: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	156, // 267: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	158, // 268: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	160, // 269: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	161, // 270: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	166, // 271: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	163, // 272: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	164, // 273: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	167, // 274: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	172, // 275: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	170, // 276: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	174, // 277: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	175, // 278: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	177, // 279: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	178, // 280: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	181, // 281: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	182, // 282: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	184, // 283: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	188, // 284: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	185, // 285: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	186, // 286: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	191, // 287: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	193, // 288: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	194, // 289: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	202, // 290: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	203, // 291: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	205, // 292: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	207, // 293: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	208, // 294: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	210, // 295: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	211, // 296: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	215, // 297: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	214, // 298: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	217, // 299: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	218, // 300: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	220, // 301: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	222, // 302: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	228, // 303: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	225, // 304: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	229, // 305: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	230, // 306: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	231, // 307: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	233, // 308: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	235, // 309: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	252, // 310: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	253, // 311: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	255, // 312: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	256, // 313: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	257, // 314: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	258, // 315: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	259, // 316: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	261, // 317: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	263, // 318: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	267, // 319: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	269, // 320: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	271, // 321: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	273, // 322: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	237, // 323: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	241, // 324: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	243, // 325: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	245, // 326: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	248, // 327: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	276, // 328: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	279, // 329: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 330: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 331: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 332: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 333: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	282, // 334: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	284, // 335: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	287, // 336: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	289, // 337: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	291, // 338: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 339: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 340: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 341: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 342: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 343: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 344: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 345: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 346: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 347: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 348: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 349: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 350: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 351: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 352: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 353: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 354: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 355: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 356: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 357: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 358: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 359: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 360: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 361: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 362: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 363: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 364: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 365: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 366: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 367: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 368: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 369: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 370: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 371: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 372: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 373: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 374: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	115, // 375: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 376: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	114, // 377: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 378: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	119, // 379: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	121, // 380: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 381: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	94,  // 382: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	110, // 383: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 384: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	97,  // 385: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	99,  // 386: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	101, // 387: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	103, // 388: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	105, // 389: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 390: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	124, // 391: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	126, // 392: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	124, // 393: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	129, // 394: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	122, // 395: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	132, // 396: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	122, // 397: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	135, // 398: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 399: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	190, // 400: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	139, // 401: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	142, // 402: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	146, // 403: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	148, // 404: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	122, // 405: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	151, // 406: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	153, // 407: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	154, // 408: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	157, // 409: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	159, // 410: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	154, // 411: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	154, // 412: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	154, // 413: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	162, // 414: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	165, // 415: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	154, // 416: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	168, // 417: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	171, // 418: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	173, // 419: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	176, // 420: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	154, // 421: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	179, // 422: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	180, // 423: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	183, // 424: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	180, // 425: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	189, // 426: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	180, // 427: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	187, // 428: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	192, // 429: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	190, // 430: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	190, // 431: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	195, // 432: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	204, // 433: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	206, // 434: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	195, // 435: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	209, // 436: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	200, // 437: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	196, // 438: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	223, // 439: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	216, // 440: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	212, // 441: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	219, // 442: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	221, // 443: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	223, // 444: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	200, // 445: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	224, // 446: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	200, // 447: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	200, // 448: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	232, // 449: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	234, // 450: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	236, // 451: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	251, // 452: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	254, // 453: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	251, // 454: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	251, // 455: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	251, // 456: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	251, // 457: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	260, // 458: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	262, // 459: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	264, // 460: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	268, // 461: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	270, // 462: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	272, // 463: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	274, // 464: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	238, // 465: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	242, // 466: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	244, // 467: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	246, // 468: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	249, // 469: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	277, // 470: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	280, // 471: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 472: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 473: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 474: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	190, // 475: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	283, // 476: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	285, // 477: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // 478: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	290, // 479: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	286, // 480: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	339, // [339:481] is the sub-list for method output_type
-	197, // [197:339] is the sub-list for method input_type
-	197, // [197:197] is the sub-list for extension type_name
-	197, // [197:197] is the sub-list for extension extendee
-	0,   // [0:197] is the sub-list for field type_name
+	302, // 117: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
+	302, // 118: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	302, // 119: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	301, // 120: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	196, // 121: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	302, // 122: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	302, // 123: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	302, // 124: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
+	302, // 125: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
+	226, // 126: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 127: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	190, // 128: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	201, // 129: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	302, // 130: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	195, // 131: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	195, // 132: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	195, // 133: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	197, // 134: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	196, // 135: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	301, // 136: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	302, // 137: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	301, // 138: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	301, // 139: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
+	302, // 140: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
+	301, // 141: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	301, // 142: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
+	214, // 143: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	211, // 144: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	212, // 145: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	212, // 146: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	213, // 147: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	198, // 148: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	198, // 149: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	301, // 150: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	302, // 151: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	301, // 152: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	227, // 153: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	302, // 154: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	301, // 155: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	232, // 156: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	301, // 157: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	302, // 158: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	302, // 159: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	301, // 160: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	239, // 161: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	302, // 162: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	240, // 163: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	240, // 164: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	240, // 165: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	240, // 166: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	240, // 167: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	302, // 168: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 169: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	27,  // 170: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	247, // 171: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	250, // 172: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	302, // 173: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	301, // 174: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	302, // 175: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 176: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	301, // 177: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	251, // 178: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	301, // 179: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	251, // 180: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	301, // 181: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	265, // 182: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	266, // 183: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	300, // 184: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	301, // 185: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	302, // 186: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	266, // 187: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	144, // 188: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	275, // 189: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	302, // 190: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	278, // 191: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	302, // 192: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	278, // 193: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	281, // 194: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	302, // 195: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	281, // 196: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	301, // 197: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	302, // 198: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	302, // 199: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	301, // 200: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	286, // 201: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	286, // 202: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	18,  // 203: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 204: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 205: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 206: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 207: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 208: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 209: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 210: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 211: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 212: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 213: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 214: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 215: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 216: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 217: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 218: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 219: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 220: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 221: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 222: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 223: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 224: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 225: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 226: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 227: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 228: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 229: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 230: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 231: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 232: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 233: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 234: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 235: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 236: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 237: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	106, // 238: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	112, // 239: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	116, // 240: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	113, // 241: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	117, // 242: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	118, // 243: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	120, // 244: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	107, // 245: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	108, // 246: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	109, // 247: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	111, // 248: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	96,  // 249: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	98,  // 250: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	100, // 251: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	102, // 252: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	104, // 253: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 254: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	123, // 255: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	125, // 256: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	127, // 257: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	128, // 258: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	130, // 259: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	131, // 260: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	133, // 261: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	134, // 262: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	136, // 263: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	137, // 264: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	138, // 265: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	141, // 266: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	145, // 267: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	147, // 268: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	149, // 269: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	150, // 270: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	152, // 271: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	155, // 272: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	156, // 273: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	158, // 274: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	160, // 275: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	161, // 276: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	166, // 277: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	163, // 278: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	164, // 279: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	167, // 280: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	172, // 281: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	170, // 282: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	174, // 283: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	175, // 284: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	177, // 285: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	178, // 286: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	181, // 287: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	182, // 288: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	184, // 289: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	188, // 290: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	185, // 291: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	186, // 292: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	191, // 293: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	193, // 294: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	194, // 295: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	202, // 296: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	203, // 297: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	205, // 298: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	207, // 299: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	208, // 300: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	210, // 301: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	211, // 302: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	215, // 303: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	214, // 304: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	217, // 305: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	218, // 306: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	220, // 307: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	222, // 308: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	228, // 309: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	225, // 310: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	229, // 311: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	230, // 312: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	231, // 313: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	233, // 314: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	235, // 315: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	252, // 316: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	253, // 317: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	255, // 318: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	256, // 319: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	257, // 320: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	258, // 321: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	259, // 322: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	261, // 323: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	263, // 324: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	267, // 325: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	269, // 326: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	271, // 327: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	273, // 328: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	237, // 329: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	241, // 330: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	243, // 331: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	245, // 332: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	248, // 333: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	276, // 334: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	279, // 335: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 336: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 337: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 338: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 339: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	282, // 340: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	284, // 341: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	287, // 342: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	289, // 343: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	291, // 344: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 345: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 346: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 347: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 348: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 349: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 350: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 351: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 352: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 353: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 354: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 355: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 356: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 357: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 358: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 359: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 360: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 361: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 362: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 363: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 364: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 365: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 366: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 367: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 368: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 369: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 370: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 371: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 372: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 373: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 374: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 375: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 376: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 377: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 378: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 379: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 380: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	115, // 381: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 382: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	114, // 383: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 384: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	119, // 385: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	121, // 386: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 387: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	94,  // 388: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	110, // 389: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 390: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	97,  // 391: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	99,  // 392: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	101, // 393: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	103, // 394: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	105, // 395: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 396: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	124, // 397: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	126, // 398: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	124, // 399: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	129, // 400: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	122, // 401: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	132, // 402: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	122, // 403: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	135, // 404: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 405: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	190, // 406: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	139, // 407: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	142, // 408: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	146, // 409: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	148, // 410: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	122, // 411: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	151, // 412: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	153, // 413: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	154, // 414: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	157, // 415: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	159, // 416: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	154, // 417: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	154, // 418: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	154, // 419: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	162, // 420: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	165, // 421: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	154, // 422: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	168, // 423: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	171, // 424: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	173, // 425: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	176, // 426: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	154, // 427: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	179, // 428: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	180, // 429: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	183, // 430: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	180, // 431: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	189, // 432: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	180, // 433: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	187, // 434: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	192, // 435: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	190, // 436: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	190, // 437: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	195, // 438: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	204, // 439: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	206, // 440: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	195, // 441: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	209, // 442: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	200, // 443: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	196, // 444: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	223, // 445: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	216, // 446: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	212, // 447: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	219, // 448: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	221, // 449: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	223, // 450: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	200, // 451: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	224, // 452: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	200, // 453: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	200, // 454: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	232, // 455: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	234, // 456: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	236, // 457: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	251, // 458: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	254, // 459: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	251, // 460: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	251, // 461: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	251, // 462: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	251, // 463: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	260, // 464: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	262, // 465: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	264, // 466: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	268, // 467: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	270, // 468: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	272, // 469: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	274, // 470: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	238, // 471: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	242, // 472: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	244, // 473: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	246, // 474: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	249, // 475: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	277, // 476: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	280, // 477: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 478: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 479: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 480: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	190, // 481: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	283, // 482: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	285, // 483: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	288, // 484: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	290, // 485: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	286, // 486: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	345, // [345:487] is the sub-list for method output_type
+	203, // [203:345] is the sub-list for method input_type
+	203, // [203:203] is the sub-list for extension type_name
+	203, // [203:203] is the sub-list for extension extendee
+	0,   // [0:203] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }

@@ -27,6 +27,8 @@ func (a advised) advise(err error) error {
 		return api.WithHint(err, "check the store's host name, or name its CA with --remote-ca-file")
 	case errors.Is(err, atoll.ErrDenied) && a.rec.Kind == catalog.RemoteDirectory:
 		return api.WithHint(err, "let the server's user read and write the directory")
+	case errors.Is(err, atoll.ErrDenied) && !a.rec.AsOf.IsZero():
+		return api.WithHint(err, "check the credentials, the region, and that the account has s3:ListBucketVersions and s3:GetObjectVersion")
 	case errors.Is(err, atoll.ErrDenied):
 		return api.WithHint(err, "check the credentials, the region, and that the account may list, read, write and delete in the bucket")
 	}

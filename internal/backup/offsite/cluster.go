@@ -24,7 +24,8 @@ import (
 //	directories   [{path, owner}], each before those inside it
 //	rules         [{name, store, paths, keep}]: store is the address of the rule's store, unless that is
 //	              the one with the description; a rule without paths covers all media. It may have
-//	              exclude (more paths), at (HH:MM), timeZone (an IANA name) and keepDeleted (nanoseconds)
+//	              exclude (more paths), at (HH:MM), timeZone (an IANA name), and keepDeleted and lock
+//	              (nanoseconds)
 //	accessKeys    [{id, secret, user, readOnly, bucket, bucketOwner, prefix, created, expires}]; in a
 //	              plaintext store they are neither written nor believed
 //	settings      the values of "atoll config set", by name

@@ -71,6 +71,9 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 			c.Wanted = 0
 		}
 	})
+	if err == nil {
+		err = r.wantLocks(ctx, j)
+	}
 	if err != nil {
 		return err
 	}
@@ -96,6 +99,7 @@ func (r *Runner) send(ctx context.Context, store *Store, j *job, rec catalog.Med
 	st, version := r.cat.State(), src.pages.Version()
 	meta, location := metadataOf(rec, version, src.pages.Layout()), locationOf(st, rec)
 	meta.BucketRules, meta.Revision = location.BucketRules, location.Revision
+	meta.LockedUntil = lockedUntil(version, r.cat.Clock().Now())
 	complete(&meta)
 	opts := remote.CopyOptions{Progress: j.progress}
 	opts.Medium, opts.Version, opts.Time = sourceName(st.Cluster.ID, rec.ID), versionName(version), version.Time

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -15,33 +16,42 @@ import (
 // maxMarks bounds the marks of one copy, whose metadata must have space for them.
 const maxMarks = 200
 
-// Mark describes a marked version: one that is named, protected or released. Each copy lists the marks of
+// Mark describes a marked version: one that is named, protected, released or locked by hand. Each copy lists the marks of
 // its time, so a version is not copied again when they change.
 type Mark struct {
 	Version   string `json:"version"` // Version is as the store names it.
 	Name      string `json:"name,omitempty"`
 	Protected bool   `json:"protected,omitempty"`
 	Release   bool   `json:"release,omitempty"`
+
+	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 }
 
-func markOf(v medium.Version, release uint64) Mark {
-	return Mark{Version: versionName(v), Name: v.Name, Protected: v.Flags&medium.FlagProtected != 0, Release: v.Number == release}
+func markOf(v medium.Version, release uint64, now time.Time) Mark {
+	return Mark{
+		Version: versionName(v), Name: v.Name, Protected: v.Flags&medium.FlagProtected != 0, Release: v.Number == release,
+		LockedUntil: lockedUntil(v, now),
+	}
 }
+
+// guarded reports whether the version is protected or locked.
+func (m Mark) guarded() bool { return m.Protected || !m.LockedUntil.IsZero() }
 
 // markedVersions returns the marked ones of versions up to a number, the oldest first. Beyond maxMarks
 // it drops the oldest that are only named, then the oldest protected ones, and returns how many.
-func markedVersions(versions []medium.Version, release, upTo uint64) (marked []medium.Version, dropped int) {
+func markedVersions(versions []medium.Version, release, upTo uint64, now time.Time) (marked []medium.Version, dropped int) {
 	marked = filter(versions, func(v medium.Version) bool {
-		m := markOf(v, release)
-		hasMark := m.Name != "" || m.Protected || m.Release
+		m := markOf(v, release, now)
+		lockedByHand := !m.LockedUntil.IsZero() && v.Props[propSchedule] == "" // A schedule may lock every version.
+		hasMark := m.Name != "" || m.Protected || m.Release || lockedByHand
 		return !v.Hidden() && v.Number <= upTo && hasMark
 	})
 	all := len(marked)
 	for _, protected := range []bool{false, true} {
 		excess := len(marked) - maxMarks
 		marked = filter(marked, func(v medium.Version) bool {
-			m := markOf(v, release)
-			drop := excess > 0 && !m.Release && m.Protected == protected
+			m := markOf(v, release, now)
+			drop := excess > 0 && !m.Release && m.guarded() == protected
 			if drop {
 				excess--
 			}
@@ -55,7 +65,8 @@ func markedVersions(versions []medium.Version, release, upTo uint64) (marked []m
 // store lacks, the oldest first, so that each sends only its changes.
 func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catalog.Medium, src *source) (marks []Mark, err error) {
 	release, byRule := src.pages.Release(), j.Scheduled && j.Rule != ""
-	marked, dropped := markedVersions(src.pages.Versions(), release, j.Version)
+	now := r.cat.Clock().Now()
+	marked, dropped := markedVersions(src.pages.Versions(), release, j.Version, now)
 	if dropped > 0 && byRule {
 		r.warn(ctx, j, fmt.Sprintf("%d old named or protected versions are not copied; the limit is %d", dropped, maxMarks))
 	}
@@ -70,7 +81,7 @@ func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catal
 		}
 	}
 	for _, v := range marked {
-		with := append(slices.Clone(marks), markOf(v, release))
+		with := append(slices.Clone(marks), markOf(v, release, now))
 		if stored[versionName(v)] {
 			marks = with
 			continue
@@ -135,7 +146,7 @@ func (h history) expiredWithMarks(expired []Copy, rule string) []Copy {
 
 // NeedsMarks reports whether the copy lists more than a restore of its own version brings back.
 func (c Copy) NeedsMarks() bool {
-	return slices.ContainsFunc(c.Meta.Marks, func(m Mark) bool { return m.Version != c.Version || m.Protected || m.Release })
+	return slices.ContainsFunc(c.Meta.Marks, func(m Mark) bool { return m.Version != c.Version || m.guarded() || m.Release })
 }
 
 // copiesToRestore returns the copies that a job restores before last.
@@ -176,7 +187,9 @@ func (v *versionRestore) restoreMarks(ctx context.Context, copies []Copy, marks 
 			c := byVersion[m.Version]
 			i := slices.IndexFunc(st.Versions, func(x medium.Version) bool { return c.ID != "" && x.Props[propCopy] == c.ID && !x.Hidden() })
 			if i >= 0 {
+				m.Protected = m.Protected || m.LockedUntil.After(v.cat.Clock().Now()) // It stands in for the lock.
 				m.apply(st, &st.Versions[i], c.Meta.Memo)
+				v.noteLock(v.job, v.rec.Name, st.Versions[i].Number, m.LockedUntil)
 			}
 		}
 		return nil

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/medium"
 )
@@ -23,7 +24,7 @@ func TestMarksAreBounded(t *testing.T) {
 		versions = append(versions, medium.Version{Number: n + 1, Name: fmt.Sprint("v", n)})
 	}
 	versions[1].Flags, versions[2].Flags = medium.FlagProtected, medium.FlagProtected|medium.FlagInternal
-	marked, dropped := markedVersions(versions, 1, maxMarks+4)
+	marked, dropped := markedVersions(versions, 1, maxMarks+4, time.Time{})
 	if len(marked) != maxMarks || dropped != 3 || marked[0].Number != 1 || marked[1].Number != 2 || marked[2].Number != 7 {
 		t.Errorf("%d marked, %d dropped, the first are %+v", len(marked), dropped, marked[:3])
 	}

@@ -3,6 +3,7 @@ package offsite
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/atollstore/atoll/internal/backup/remote"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -22,6 +23,7 @@ import (
 //	                             of the volume that it lies in; the cluster's format level; a database's
 //	                             keyspace; an image's exact size in decimal
 //	version, versionName, memo   the version's number, name and memo
+//	lockedUntil                  the end of the version's lock, if one held
 //	newest                       the medium's highest version number then, if that was a later version
 //	group                        the same in versions that were taken together
 //	used                         bytes of the pages that are not holes
@@ -38,8 +40,8 @@ import (
 //	bucketRules                  a bucket's policy, tags, and rules for CORS and expiry: the text of its
 //	                             record, or "too large" if it does not fit
 //	revision                     [generation, revision] of the catalog at which the medium had that name
-//	marks                        [{version, name, protected, release}]: the named, protected and released
-//	                             versions up to this one that had copies in the store
+//	marks                        [{version, name, protected, release, lockedUntil}]: the named, protected,
+//	                             released and locked versions up to this one that had copies in the store
 //	forMark                      a rule has made the copy for such a version, and deletes it once no copy
 //	                             that it keeps lists the version
 //
@@ -77,6 +79,8 @@ type Metadata struct {
 	Used        int64  `json:"used,omitempty"`      // Used counts the bytes of pages.
 	Scheduled   bool   `json:"scheduled,omitempty"` // Retention may delete the copy.
 
+	// LockedUntil is the end of the version's own lock. It has nothing to do with the store's.
+	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 	// DirOwners has the owner of each directory in Name, from the top.
 	DirOwners []string `json:"dirOwners,omitempty"`
 	// Newest is the medium's highest version number when the copy began, if that exceeds Version.

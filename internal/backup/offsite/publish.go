@@ -206,6 +206,7 @@ func (p *publisher) check(ctx context.Context, st *catalog.State, source string)
 		if err != nil {
 			return err
 		}
+		p.lockWritten(ctx, p.store.LockLabel, h.source)
 	}
 	for id, l := range locations {
 		p.media[id] = published{l, p.lastCopy(st, id)}

@@ -51,6 +51,7 @@ func (p *publisher) updateCluster(ctx context.Context, st *catalog.State) error 
 	if err := p.store.SetClusterDescription(ctx, st.Cluster.ID.String(), data); err != nil {
 		return fmt.Errorf("store the description of the cluster: %w", err)
 	}
+	p.lockWritten(ctx, p.store.LockDescription, st.Cluster.ID.String())
 	p.cluster.sum, p.cluster.stored = sum, time.Now()
 	return nil
 }

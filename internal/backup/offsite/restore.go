@@ -103,7 +103,10 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if resumed > 0 {
 		j.note("resumed after %s", atoll.HumanSize(resumed))
 	}
-	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: restoreMemo(c, j.Remote)})
+	version, err := pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: restoreMemo(c, j.Remote)})
+	if err == nil {
+		r.noteLock(j, rec.Name, version.Number, c.Meta.LockedUntil)
+	}
 	return err
 }
 

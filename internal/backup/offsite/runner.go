@@ -236,8 +236,14 @@ func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []*catalog.RemoteJ
 			jobs = append(jobs, j)
 		}
 	}
+	rank := func(j *catalog.RemoteJob) int {
+		if j.Kind == catalog.JobLock { // Locks must not run out behind a long queue of copies.
+			return 0
+		}
+		return 1
+	}
 	slices.SortFunc(jobs, func(a, b *catalog.RemoteJob) int {
-		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(rank(a)-rank(b), a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
 	})
 	copying := make(map[catalog.RemoteCopyKey]bool, len(jobs))
 	sending := make(map[catalog.RemoteCopyKey]bool, len(jobs))
@@ -372,6 +378,8 @@ func (r *Runner) run(ctx context.Context, j *job) error {
 		return r.verify(ctx, store, j)
 	case catalog.JobPrune:
 		return r.runPrune(ctx, store, j)
+	case catalog.JobLock:
+		return r.lock(ctx, store, j)
 	}
 	return fmt.Errorf("a job of kind %q: %w", j.Kind, atoll.ErrUnsupported)
 }
@@ -449,6 +457,8 @@ func (r *Runner) cleanUp(ctx context.Context, j *job, failure error, retry bool)
 	switch {
 	case j.Kind == catalog.JobCopy:
 		err = r.recordFailure(ctx, j, failure, retry)
+	case j.Kind == catalog.JobLock && !j.Cancel:
+		err = r.recordLockFailure(ctx, j, failure, retry)
 	case j.Kind == catalog.JobRestore && j.Cancel:
 		err = r.removeIncomplete(ctx, j)
 	case j.Kind == catalog.JobRestore && !retry:
@@ -487,6 +497,8 @@ func Describe(j catalog.RemoteJob) string {
 		return fmt.Sprintf("copy %s@%d to %s", j.Name, j.Version, j.Remote)
 	case catalog.JobRestore:
 		return fmt.Sprintf("restore %s from %s", j.Name, j.Remote)
+	case catalog.JobLock:
+		return fmt.Sprintf("lock the copies of rule %s at %s", j.Rule, j.Remote)
 	}
 	return fmt.Sprintf("%s %s", j.Kind, j.Remote)
 }

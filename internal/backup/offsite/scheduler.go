@@ -139,7 +139,9 @@ func anyWanted(st *catalog.State) bool {
 }
 
 // holdsUp reports whether the next group of a job's series has to wait for the job.
-func holdsUp(j catalog.RemoteJob) bool { return j.Scheduled && j.Active() && j.Failures < stuckAfter }
+func holdsUp(j catalog.RemoteJob) bool {
+	return j.Scheduled && j.Kind != catalog.JobLock && j.Active() && j.Failures < stuckAfter
+}
 
 // rulesBehind returns the rules that have got a new medium since their last run, and those that have
 // missed one that another run might copy.

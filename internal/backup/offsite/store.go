@@ -82,6 +82,9 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 		return nil, err
 	}
 	bucket, _ := objects.(objstore.Bucket)
+	if bucket != nil && !rec.AsOf.IsZero() {
+		objects = remote.AsOf(bucket, rec.AsOf)
+	}
 	objects = advised{objects, rec}
 	if rec.ReadOnly {
 		objects, bucket = readOnly{objects}, nil
@@ -158,6 +161,8 @@ func withAdvice(rec catalog.Remote, err error) error {
 		return api.WithHint(err, "use the key that the store was set up with, or an empty place for a new store")
 	case errors.Is(err, atoll.ErrNotExist) && directory:
 		return api.WithHint(err, "check the path; every server must have the same directory mounted there")
+	case errors.Is(err, atoll.ErrNotExist) && !rec.AsOf.IsZero():
+		return api.WithHint(err, "check the address, and choose a time after the store was set up and before it was deleted")
 	case errors.Is(err, atoll.ErrNotExist):
 		return api.WithHint(err, "check the bucket and the prefix in the address")
 	case errors.Is(err, atoll.ErrUnreachable), errors.Is(err, atoll.ErrTimeout), errors.Is(err, atoll.ErrUnavailable):

@@ -23,7 +23,7 @@ const (
 	keepBriefly = 10 * time.Minute
 )
 
-// upkeep forgets old jobs, starts retention and scrubs, and refreshes some records of copies.
+// upkeep forgets old jobs, starts retention, scrubs and locking, and refreshes some records of copies.
 func (r *Runner) upkeep(ctx context.Context) error {
 	st := r.cat.State()
 	if len(r.stale) == 0 {
@@ -31,7 +31,8 @@ func (r *Runner) upkeep(ctx context.Context) error {
 			r.stale = append(r.stale, key)
 		}
 	}
-	err := errors.Join(r.forgetJobs(ctx, st, r.cat.Clock().Now()), r.startRetention(ctx, st), r.startScrubs(ctx, st, r.cat.Clock().Now()))
+	now := r.cat.Clock().Now()
+	err := errors.Join(r.startLocks(ctx, st, now), r.forgetJobs(ctx, st, now), r.startRetention(ctx, st), r.startScrubs(ctx, st, now))
 	for i := 0; i < refreshBatch && len(r.stale) > 0; i++ {
 		err, r.stale = errors.Join(err, r.refresh(ctx, r.stale[0])), r.stale[1:]
 	}

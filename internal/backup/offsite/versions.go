@@ -264,5 +264,8 @@ func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageW
 	if err == nil {
 		v.base = version
 	}
+	if err == nil && !c.Hidden {
+		v.noteLock(v.job, v.rec.Name, version.Number, c.Meta.LockedUntil)
+	}
 	return err
 }

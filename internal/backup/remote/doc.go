@@ -6,7 +6,7 @@
 // there are few. A restore reads the record's runs and then each page once, and needs no other
 // copy. A clone's first copy builds on one of its parent in the same way (family.go). format.go has the layout.
 //
-// There are no locks, because not every store has conditional writes, and a lock does not stop a
+// Operations take no locks, because not every store has conditional writes, and a lock does not stop a
 // process that was paused. Any operations may run at once, in any processes, and stop anywhere.
 //
 // # Rules
@@ -22,4 +22,6 @@
 //  5. Prune deletes nothing of a family while it cannot read one of its references or indexes.
 //  6. Whether objects are encrypted is the caller's choice, never the store's. Each is authenticated
 //     with its name before it is decrypted or parsed.
+//  7. A note of Object Lock is stored only after the locks that it speaks of. For each pack, they keep
+//     some generation, which may be deleted later. AsOf reads it nevertheless.
 package remote

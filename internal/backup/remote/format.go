@@ -15,6 +15,9 @@ package remote
 //	damaged/MEDIUM/KIND-…                 a pack, run or copy that was found lost or damaged
 //	labels/MEDIUM/label                   the caller's bytes about the medium; replaced as a whole
 //	leases/MEDIUM/SEQUENCE-SESSION-READER a marker: retention spares that copy for a day
+//	locks/MEDIUM/SEQUENCE-SESSION-UNTIL   a marker: Object Lock keeps all that the copy needs until
+//	                                      that Unix time. Releases up to 0.4.0 ignore it
+//	  the same + -SESSION-NUMBER          so far, it keeps the copy's packs up to that one
 //	clusters/CLUSTER/description          the caller's bytes about a cluster, in gzip; replaced as a
 //	                                      whole. CLUSTER is derived from its ID as MEDIUM is
 //	atoll-tmp/…                           what an interrupted write has left

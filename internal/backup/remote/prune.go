@@ -98,7 +98,7 @@ func unlessFull(err error) error {
 
 // mediumPrefixes returns the prefixes under which each medium has a directory.
 func mediumPrefixes() []string {
-	return []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, labelsPrefix, leasesPrefix}
+	return []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, labelsPrefix, leasesPrefix, locksPrefix}
 }
 
 // listMedia returns the media that have any object, with a request for each.
@@ -152,6 +152,10 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	locks, err := p.listLockNotes(ctx, p.medium.under(locksPrefix))
+	if err != nil {
+		return err
+	}
 	held, err := p.pruneIndex(ctx)
 	if err != nil {
 		return err
@@ -163,9 +167,15 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	members := map[member]bool{}
 	for _, f := range held.refs {
 		delete(noted, f.id.damage())
+		delete(locks, f.id)
 		members[f.id.member()] = true
 	}
 	unused := slices.Collect(maps.Keys(noted))
+	for _, notes := range locks {
+		for _, n := range notes {
+			unused = append(unused, n.name())
+		}
+	}
 	for name := range labels {
 		place, _, ok := parseLabelName(name)
 		if ok && !members[place] {

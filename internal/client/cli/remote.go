@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -105,6 +107,7 @@ somewhere else: without the key, nobody can restore anything.`,
 func (a *App) remoteAdd() *cobra.Command {
 	r := &atollv1.Remote{}
 	var existing bool
+	var asOf string
 	cmd := &cobra.Command{
 		Use:   "add NAME ADDRESS",
 		Short: "Define a remote, and set up its store if that is empty",
@@ -122,13 +125,24 @@ AWS_SECRET_ACCESS_KEY=..., or is one of the AWS CLI or of rclone. Without a
 file, these variables are taken from the servers' environment.
 
 For a recovery, pass --existing: a mistyped address then fails, and does not
-become a new, empty store.`,
+become a new, empty store.
+
+If somebody has deleted or overwritten copies in a bucket with versioning or
+Object Lock, pass --as-of with a time before that. The remote is then read-only,
+and shows the store as it was.`,
 		Example: `  atoll remote add vault https://s3.example.com/backups/atoll \
     --key-file /etc/atoll/vault.key --credentials-file /etc/atoll/s3.env
   atoll remote add nas /mnt/nas/atoll --key-file /etc/atoll/vault.key`,
 		Args: exactArgs(2, "a name and an address"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name, r.Address = args[0], args[1]
+			if cmd.Flags().Changed("as-of") {
+				t, err := parseSince(asOf, time.Now())
+				if err != nil {
+					return err
+				}
+				r.AsOf, r.ReadOnly = timestamppb.New(t), true // An older server must not set up a store.
+			}
 			paths := []*string{&r.KeyFile, &r.CredentialsFile, &r.CaFile}
 			if strings.HasPrefix(r.Address, ".") {
 				paths = append(paths, &r.Address)
@@ -149,7 +163,14 @@ become a new, empty store.`,
 					}
 				}
 				req := &atollv1.AddRemoteRequest{Remote: r, Existing: existing}
-				return showReply(ctx, a, c.Remotes.AddRemote, req, func(added *atollv1.Remote) {
+				add := func(ctx context.Context, q *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
+					added, err := c.Remotes.AddRemote(ctx, q)
+					if err == nil && r.AsOf != nil && added.AsOf == nil {
+						return nil, errOlderServer("the remote is added, but shows the present")
+					}
+					return added, err
+				}
+				return showReply(ctx, a, add, req, func(added *atollv1.Remote) {
 					fmt.Fprintf(a.Out, "added remote %s (%s)\n", r.Name, a.remoteTraits(added))
 					a.printStore(added)
 					if r.KeyFile != "" && !r.ReadOnly {
@@ -170,6 +191,7 @@ become a new, empty store.`,
 	f.StringVar(&r.CaFile, "remote-ca-file", "", "file on the servers with the CA certificates (PEM) of the remote")
 	f.StringVar(&r.Region, "region", "", "S3 region; default: ask the store")
 	f.Var((*rateValue)(&r.Rate), "rate", "limit each server's traffic with the remote, such as 50M a second")
+	f.StringVar(&asOf, "as-of", "", "read the bucket as it was at this time, or this long ago, such as 36h")
 	f.BoolVar(&r.ReadOnly, "read-only", false, "only list, verify and restore")
 	return cmd
 }
@@ -194,6 +216,9 @@ func (a *App) remoteTraits(r *atollv1.Remote) string {
 	}
 	if r.ReadOnly {
 		traits = append(traits, "read-only")
+	}
+	if r.AsOf != nil {
+		traits = append(traits, "as of "+moment(r.AsOf.AsTime()))
 	}
 	if r.Rate > 0 {
 		traits = append(traits, a.Size(r.Rate)+"/s")

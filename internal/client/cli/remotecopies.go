@@ -184,6 +184,9 @@ func (a *App) printCopies(copies []*atollv1.Copy) {
 		} else if c.CurrentName != "" && c.CurrentName != c.Name {
 			name += " (now " + c.CurrentName + ")"
 		}
+		if c.LockedUntil != nil {
+			name += " (" + lockText(c.LockedUntil) + ")"
+		}
 		source := "-"
 		if cluster, medium, known := strings.Cut(c.Source, "/"); known {
 			source = fmt.Sprintf("%.8s/%.8s", cluster, medium)
@@ -307,7 +310,8 @@ func (a *App) remoteForget() *cobra.Command {
 		Use:   "forget REMOTE (NAME[@VERSION]|ID)...",
 		Short: "Permanently delete copies from a store, and free their space",
 		Long: `Permanently delete copies from a store, and free the space that no other copy
-needs. NAME alone is every copy of that name. The other copies stay complete.`,
+needs. NAME alone is every copy of that name. The other copies stay complete.
+In a bucket with Object Lock, the data stay until their locks end.`,
 		Example:           "  atoll remote forget vault disk1@41\n  atoll remote forget vault old-disk -n",
 		Args:              remoteAndNames("copy"),
 		ValidArgsFunction: a.completeRemote(false),

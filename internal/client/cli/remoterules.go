@@ -46,7 +46,7 @@ func (a *App) completeRule(_ *cobra.Command, args []string, prefix string) ([]st
 func (a *App) ruleSet() *cobra.Command {
 	q := &atollv1.SetRemoteRuleRequest{}
 	var flags retentionFlags
-	var keepDeleted string
+	var keepDeleted, lock string
 	cmd := &cobra.Command{
 		Use:   "set RULE REMOTE (NAME... | --all) --keep SCHEDULE",
 		Short: "Add or change a rule",
@@ -56,10 +56,17 @@ copies now and then every hour, and keeps the last copy of each of 24 hours and
 30 days. If several rules for a remote cover a medium, the one with the longest
 matching NAME copies it.
 
-If the change deletes copies, the command lists them, and asks at a terminal.`,
+With --lock, the bucket's Object Lock keeps all that the rule's copies need for
+at least that long, and the rule goes on extending the locks. Nobody can free
+that space earlier. If somebody deletes the copies, "atoll remote add --as-of"
+still reads them.
+
+If the change deletes copies, the command lists them, and asks at a terminal.
+It also asks before it locks for over a year.`,
 		Example: `  atoll remote rule set nightly vault --all --keep daily=30,monthly=12
   atoll remote rule set pg vault pg/data pg/wal --keep hourly=24,daily=30
-  atoll remote rule set vms vault vm --exclude vm/tmp --keep daily=7 --at 02:30`,
+  atoll remote rule set vms vault vm --exclude vm/tmp --keep daily=7 --at 02:30
+  atoll remote rule set nightly vault --all --keep daily=30 --lock 30d`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) < 2 || q.All == (len(args) > 2):
@@ -86,6 +93,11 @@ If the change deletes copies, the command lists them, and asks at a terminal.`,
 				}
 				q.KeepDeleted = durationpb.New(d)
 			}
+			if cmd.Flags().Changed("lock") {
+				if ok, err := a.askRuleLock(q, lock, flags); err != nil || !ok {
+					return err
+				}
+			}
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.setRule(ctx, c, q, flags) })
 		},
 	}
@@ -95,8 +107,21 @@ If the change deletes copies, the command lists them, and asks at a terminal.`,
 	cmd.Flags().StringVar(&q.At, "at", "", "time of daily and rarer copies, as HH:MM (default 00:00)")
 	cmd.Flags().StringVar(&q.TimeZone, "time-zone", "", "zone of that time, such as Europe/Berlin (default UTC)")
 	cmd.Flags().StringVar(&keepDeleted, "keep-deleted", "", "delete a deleted medium's copies after this time, such as 90d (default: never)")
+	cmd.Flags().StringVar(&lock, "lock", "", "keep the copies locked in the store for at least this long, such as 30d")
 	flags.add(cmd)
+	cmd.Flags().Lookup("yes").Usage = "do not ask before copies are deleted, or locked for over a year"
 	return cmd
+}
+
+// askRuleLock puts the length of a rule's locks into q, and reports whether to go on.
+func (a *App) askRuleLock(q *atollv1.SetRemoteRuleRequest, text string, flags retentionFlags) (bool, error) {
+	length, err := atoll.ParseDuration(text)
+	if err != nil || length <= 0 {
+		return false, client.Usagef("--lock %q: want a positive time, such as 30d", text)
+	}
+	q.Lock = durationpb.New(length)
+	longest := max(length, length+length/2) // The sum may overflow.
+	return a.confirmLock(longest, flags.yes || flags.dryRun, fmt.Sprintf("the copies in %s for %s to %s", q.Remote, lockLength(length), lockLength(longest)))
 }
 
 func rulePaths(names []string) (paths []string) {
@@ -107,12 +132,19 @@ func rulePaths(names []string) (paths []string) {
 }
 
 func (a *App) setRule(ctx context.Context, c *api.Client, q *atollv1.SetRemoteRuleRequest, flags retentionFlags) error {
-	hasOptions := len(q.Exclude) > 0 || q.At != "" || q.TimeZone != "" || q.KeepDeleted != nil // An older server would ignore them.
+	hasOptions := len(q.Exclude) > 0 || q.At != "" || q.TimeZone != "" || q.KeepDeleted != nil || q.Lock != nil // An older server would ignore them.
 	proceed, err := a.reviewRetention(ctx, c, &atollv1.ListExpiringCopiesRequest{Rule: q}, flags, hasOptions)
 	if err != nil || !proceed {
 		return err
 	}
-	return showReply(ctx, a, c.Remotes.SetRemoteRule, q, func(r *atollv1.SetRemoteRuleResponse) {
+	set := func(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+		r, err := c.Remotes.SetRemoteRule(ctx, q)
+		if err == nil && q.Lock != nil && r.Rule.GetLock() == nil {
+			return nil, errOlderServer("the rule is set, but locks nothing")
+		}
+		return r, err
+	}
+	return showReply(ctx, a, set, q, func(r *atollv1.SetRemoteRuleResponse) {
 		a.printRule(r.Rule)
 		for _, note := range r.Notes {
 			a.Wrapped("  - ", note)
@@ -128,6 +160,9 @@ func ruleKeep(r *atollv1.RemoteRule) string {
 	}
 	if r.KeepDeleted != nil {
 		text += ", deleted media " + atoll.FormatDuration(r.KeepDeleted.AsDuration())
+	}
+	if r.Lock != nil {
+		text += ", locked for " + lockLength(r.Lock.AsDuration())
 	}
 	return text
 }
@@ -219,6 +254,12 @@ func (a *App) printRules(rules []*atollv1.RemoteRule) {
 	for _, r := range rules {
 		if r.Error != "" {
 			a.Wrapped("  - ", r.Name+": "+client.Printable(r.Error))
+		}
+		if r.LockedUntil != nil {
+			a.Wrapped("  - ", r.Name+": "+lockText(r.LockedUntil))
+		}
+		if r.LockError != "" {
+			a.Wrapped("  - ", r.Name+": "+client.Printable(r.LockError))
 		}
 	}
 }

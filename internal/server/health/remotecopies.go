@@ -57,7 +57,7 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 			add("copy-failed", catalog.SeverityNote, fmt.Sprintf("the last group of copies to remote %s is incomplete", remote), `"atoll remote rule ls" shows why`)
 		}
 	}
-	return append(out, storeDamageProblems(st)...)
+	return slices.Concat(out, storeDamageProblems(st), storeLockProblems(st, now))
 }
 
 // pausedRules returns the paused rules of a remote, except those whose paths active rules have taken over.

@@ -43,6 +43,9 @@ func (b *Backend) openStore(ctx context.Context, name string, write bool) (*offs
 	if err != nil {
 		return nil, err
 	}
+	if write && !r.AsOf.IsZero() {
+		return nil, api.WithHint(fmt.Errorf("remote %q shows the past, and is %w", name, atoll.ErrReadOnly), "use a remote without --as-of")
+	}
 	if write && r.ReadOnly {
 		return nil, api.WithHint(fmt.Errorf("remote %q is %w", name, atoll.ErrReadOnly), "remove it, and add it again without --read-only")
 	}
@@ -256,11 +259,32 @@ func (b *Backend) ListCopies(ctx context.Context, q *atollv1.ListCopiesRequest) 
 	if err != nil {
 		return nil, err
 	}
+	locks, err := b.listLocks(ctx, q.Remote)
+	if err != nil {
+		return nil, err
+	}
 	out := &atollv1.ListCopiesResponse{Unfinished: unfinished, Omitted: int32(max(len(copies)-maxListedCopies, 0))}
 	for _, c := range copies[:min(len(copies), maxListedCopies)] {
-		out.Copies = append(out.Copies, copyMessage(c))
+		m := copyMessage(c)
+		if until := locks[c.ID]; until.After(b.cat.Clock().Now()) {
+			m.LockedUntil = timestamppb.New(until)
+		}
+		out.Copies = append(out.Copies, m)
 	}
 	return out, nil
+}
+
+// listLocks returns until when the copies in a store are locked, by their IDs.
+func (b *Backend) listLocks(ctx context.Context, name string) (map[string]time.Time, error) {
+	if b.cat.State().Remotes[name].Kind != catalog.RemoteS3 {
+		return nil, nil
+	}
+	store, err := b.openStore(ctx, name, false)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	return store.LockEnds(ctx)
 }
 
 func copyMessage(c offsite.Copy) *atollv1.Copy {
@@ -272,6 +296,9 @@ func copyMessage(c offsite.Copy) *atollv1.Copy {
 	}
 	if !c.Time.IsZero() {
 		out.Time, out.Finished = timestamppb.New(c.Time), timestamppb.New(c.Finished)
+	}
+	if !m.LockedUntil.IsZero() {
+		out.VersionLockedUntil = timestamppb.New(m.LockedUntil)
 	}
 	if m.Layout.Kind == catalog.KindVolume {
 		out.SizeBytes = c.Size

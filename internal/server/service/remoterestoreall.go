@@ -240,7 +240,7 @@ func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRul
 // storeAt returns the name of a store that has an address, or "".
 func storeAt(st *catalog.State, address string) string {
 	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
-		if rec := st.Remotes[name]; rec.IsStore() && rec.Address == address {
+		if rec := st.Remotes[name]; rec.IsStore() && rec.AsOf.IsZero() && rec.Address == address {
 			return name
 		}
 	}

@@ -44,11 +44,29 @@ func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest
 	rule := catalog.RemoteRule{Name: q.Name, Remote: q.Remote, Paths: slices.Compact(slices.Sorted(slices.Values(q.Paths))), Keep: keep}
 	rule.Exclude = slices.Compact(slices.Sorted(slices.Values(q.Exclude)))
 	rule.At, rule.TimeZone, rule.KeepDeleted = q.At, q.TimeZone, q.KeepDeleted.AsDuration()
+	rule.Lock = q.Lock.AsDuration()
 	st := b.cat.State()
-	if err := st.CheckRule(rule); err != nil {
+	if err = st.CheckRule(rule); err == nil && rule.Lock != 0 {
+		err = b.checkRuleLock(ctx, rule)
+	}
+	if err != nil {
 		return rule, fmt.Errorf("rule %.80q: %w", rule.Name, err)
 	}
 	return rule, cmp.Or(checkExclusions(rule), checkDistinct(st, rule))
+}
+
+// checkRuleLock refuses locks that the cap or the rule's store does not allow.
+func (b *Backend) checkRuleLock(ctx context.Context, rule catalog.RemoteRule) error {
+	if longest := b.cat.State().LongestRuleLock(); rule.Lock > longest {
+		return fmt.Errorf("the cluster's setting max-lock allows a lock of at most %s, since a rule locks for up to half as long again: %w",
+			atoll.FormatDuration(longest), atoll.ErrInvalid)
+	}
+	store, err := b.openStore(ctx, rule.Remote, true)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	return store.CheckLocks(ctx)
 }
 
 // checkExclusions refuses an exclusion that has no effect, or that cancels a path.
@@ -79,6 +97,9 @@ func (b *Backend) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleReq
 			if r.Remote != want.Remote {
 				return errOtherRemote(*r)
 			}
+			if r.Lock != want.Lock {
+				r.State.Locks = catalog.NewRuleLocks(want.Lock, b.cat.Clock().Now())
+			}
 			if !r.SameSettings(want) {
 				r.Paths, r.Keep, r.RuleOptions, r.State.Last = want.Paths, want.Keep, want.RuleOptions, time.Time{}
 			}
@@ -107,6 +128,9 @@ func checkDistinct(st *catalog.State, rule catalog.RemoteRule) error {
 
 // ruleNotes says what a user may not expect of a rule that was just set.
 func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule catalog.RemoteRule) (notes []string) {
+	if before.RemoteRules[rule.Name].Lock > 0 && rule.Lock == 0 {
+		notes = append(notes, "the rule no longer locks its copies; their present locks run out")
+	}
 	for _, path := range slices.Concat(rule.Paths, rule.Exclude) {
 		if _, err := b.cat.Entry(ctx, path); errors.Is(err, atoll.ErrNotExist) {
 			notes = append(notes, fmt.Sprintf("nothing is called %q yet", path))
@@ -148,7 +172,7 @@ func (b *Backend) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteR
 		if q.Paused != nil && *q.Paused != r.Paused {
 			r.Paused, r.State.Since = *q.Paused, time.Now().UTC()
 			if !r.Paused {
-				r.State = catalog.RuleState{Since: r.State.Since}
+				r.State = catalog.RuleState{Since: r.State.Since, Locks: r.State.Locks}
 			}
 		}
 		if q.Run && r.Paused {
@@ -160,7 +184,7 @@ func (b *Backend) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteR
 		return nil
 	})
 	if err == nil && rule.Paused {
-		err = b.cancelRuleJobs(ctx, rule.Name)
+		err = b.cancelRuleJobs(ctx, rule.Name, catalog.JobLock)
 	}
 	if err == nil {
 		err = offsite.AssignRules(ctx, b.cat)
@@ -179,12 +203,12 @@ func (b *Backend) RemoveRemoteRule(ctx context.Context, q *atollv1.RemoveRemoteR
 	if err := b.cat.RemoveRemoteRule(ctx, q.Name); err != nil {
 		return nil, err
 	}
-	return &atollv1.RemoveRemoteRuleResponse{}, errors.Join(b.cancelRuleJobs(ctx, q.Name), offsite.AssignRules(ctx, b.cat))
+	return &atollv1.RemoveRemoteRuleResponse{}, errors.Join(b.cancelRuleJobs(ctx, q.Name, ""), offsite.AssignRules(ctx, b.cat))
 }
 
-func (b *Backend) cancelRuleJobs(ctx context.Context, rule string) error {
+func (b *Backend) cancelRuleJobs(ctx context.Context, rule string, except catalog.RemoteJobKind) error {
 	for _, j := range b.cat.State().RemoteJobs.All() {
-		if j.Rule == rule && j.Active() {
+		if j.Rule == rule && j.Active() && j.Kind != except {
 			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return err
 			}
@@ -231,6 +255,12 @@ func ruleMessage(st *catalog.State, r catalog.RemoteRule) *atollv1.RemoteRule {
 	if r.KeepDeleted > 0 {
 		out.KeepDeleted = durationpb.New(r.KeepDeleted)
 	}
+	if r.Lock > 0 {
+		out.Lock, out.LockError = durationpb.New(r.Lock), r.State.Locks.Error
+	}
+	if until := r.State.Locks.Until; !until.IsZero() {
+		out.LockedUntil = timestamppb.New(until)
+	}
 	if !r.State.Last.IsZero() {
 		out.Last = timestamppb.New(r.State.Last)
 	}
@@ -246,7 +276,11 @@ func ruleMessage(st *catalog.State, r catalog.RemoteRule) *atollv1.RemoteRule {
 func ruleEvent(request any) (rule, text string) {
 	switch q := request.(type) {
 	case *atollv1.SetRemoteRuleRequest:
-		return q.Name, fmt.Sprintf("set rule for remote %s, keeping %s", q.Remote, q.Keep)
+		text = fmt.Sprintf("set rule for remote %s, keeping %s", q.Remote, q.Keep)
+		if lock := q.Lock.AsDuration(); lock > 0 {
+			text += ", locked for " + atoll.FormatDuration(lock)
+		}
+		return q.Name, text
 	case *atollv1.UpdateRemoteRuleRequest:
 		switch {
 		case q.GetPaused():

@@ -39,6 +39,9 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		KeyFile: m.GetKeyFile(), CAFile: m.GetCaFile(), Rate: m.GetRate(), ReadOnly: m.GetReadOnly(),
 		Profile: m.GetProfile(), Proxy: m.GetProxy(), VirtualHost: m.GetVirtualHost(),
 	}
+	if m.GetAsOf() != nil {
+		r.AsOf, r.ReadOnly = m.AsOf.AsTime().Truncate(time.Second), true
+	}
 	if err := cmp.Or(catalog.ValidateRemoteName(r.Name), checkRemoteRate(r.Rate)); err != nil {
 		return r, err
 	}
@@ -63,6 +66,10 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		return refuse("a directory has no credentials, CA or region", "")
 	case r.Kind != catalog.RemoteS3 && hasS3Options(r):
 		return refuse("only an S3 store takes a profile, a proxy or --virtual-host", "")
+	case m.GetAsOf() != nil && r.Kind != catalog.RemoteS3:
+		return refuse("only an S3 bucket with versioning can be read as of a time", "")
+	case m.GetAsOf() != nil && (m.AsOf.CheckValid() != nil || r.AsOf.Unix() <= 0):
+		return refuse("want a time after 1970", "")
 	case r.Profile != "" && r.CredentialsFile == "":
 		return refuse("a profile needs a credentials file", "name it with --credentials-file")
 	case strings.ContainsAny(r.Proxy, "@?"):
@@ -111,11 +118,26 @@ func checkRemoteRate(rate int64) error {
 }
 
 func remoteMessage(r catalog.Remote) *atollv1.Remote {
-	return &atollv1.Remote{
+	out := &atollv1.Remote{
 		Name: r.Name, Kind: string(r.Kind), Address: r.Address, Region: r.Region, CredentialsFile: r.CredentialsFile, KeyFile: r.KeyFile,
 		CaFile: r.CAFile, Unencrypted: r.IsStore() && r.KeyFile == "", Rate: r.Rate, ReadOnly: r.ReadOnly, Created: timestamppb.New(r.Created),
 		Profile: r.Profile, Proxy: r.Proxy, VirtualHost: r.VirtualHost,
 	}
+	if !r.AsOf.IsZero() {
+		out.AsOf = timestamppb.New(r.AsOf)
+	}
+	return out
+}
+
+// checkAsOf refuses a view of a store's past that could still change, or that an older server would take for the present.
+func (b *Backend) checkAsOf(r catalog.Remote) error {
+	if r.AsOf.IsZero() {
+		return nil
+	}
+	if r.AsOf.After(b.cat.Clock().Now()) {
+		return fmt.Errorf("remote %q: %s is in the future: %w", r.Name, r.AsOf.Format(time.RFC3339), atoll.ErrInvalid)
+	}
+	return b.cat.State().RequireLevel(catalog.LevelRemoteLocks, "a remote as of a time", atoll.ErrVersion)
 }
 
 // AddRemote implements api.Remotes.
@@ -125,7 +147,7 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		return nil, err
 	}
 	st := b.cat.State()
-	if err := st.RequireLevel(catalog.LevelRemotes, "a remote", atoll.ErrVersion); err != nil {
+	if err := cmp.Or(st.RequireLevel(catalog.LevelRemotes, "a remote", atoll.ErrVersion), b.checkAsOf(r)); err != nil {
 		return nil, err
 	}
 	if hasS3Options(r) {
@@ -137,7 +159,8 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		if other.Name == r.Name {
 			return nil, fmt.Errorf("remote %q: %w", r.Name, atoll.ErrExist)
 		}
-		if plainAddress(other.Address) == plainAddress(r.Address) && r.IsStore() { // Each would apply its retention to the other's copies.
+		present := r.AsOf.IsZero() && other.AsOf.IsZero()
+		if plainAddress(other.Address) == plainAddress(r.Address) && r.IsStore() && present { // Each would apply its retention to the other's copies.
 			return nil, fmt.Errorf("remote %q has that address: %w", other.Name, atoll.ErrExist)
 		}
 	}

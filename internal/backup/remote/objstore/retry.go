@@ -64,7 +64,8 @@ func classify(err error) (again bool, kind error) {
 	case "ExpiredToken", "TokenRefreshRequired":
 		return false, ErrExpired
 	case "AccessDenied", "InvalidRequest": // Only the message tells a lock from other refusals.
-		if text := strings.ToLower(answer.Message); strings.Contains(text, "by object lock") || strings.Contains(text, "worm protected") {
+		says := func(phrase string) bool { return strings.Contains(strings.ToLower(answer.Message), phrase) }
+		if says("by object lock") || says("worm protected") || says("version is locked") || says("version has a legal hold") {
 			return false, errLocked
 		}
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "InvalidDigest", "XAmzContentSHA256Mismatch", "OperationAborted":

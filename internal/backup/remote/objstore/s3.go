@@ -128,20 +128,21 @@ func (s *s3) Get(ctx context.Context, name string, off int64, p []byte) (n int, 
 		return 0, 0, err
 	}
 	err = s.retry(ctx, "read", name, func() (err error) {
-		n, size, err = s.get(ctx, s.prefix+name, off, p)
+		n, size, err = s.get(ctx, s.prefix+name, "", off, p)
 		return err
 	})
 	return n, size, err
 }
 
-func (s *s3) get(ctx context.Context, key string, off int64, p []byte) (int, int64, error) {
-	var o minio.GetObjectOptions
+// get reads a version of an object, or the current one for "".
+func (s *s3) get(ctx context.Context, key, version string, off int64, p []byte) (int, int64, error) {
+	o := minio.GetObjectOptions{VersionID: version}
 	if err := o.SetRange(off, off+int64(max(len(p), 1))-1); err != nil {
 		return 0, 0, err
 	}
 	body, info, header, err := s.client.GetObject(ctx, s.bucket, key, o)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
-		info, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+		info, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{VersionID: version})
 		if err == nil && info.Size > off {
 			err = errors.New("the store refuses a range that the object has")
 		}
@@ -217,13 +218,14 @@ func (s *s3) list(ctx context.Context, prefix string, after *string, fn func(Obj
 			return errors.New("the store's listing is not in ascending order")
 		}
 		*after = name
-		archived := info.StorageClass == "GLACIER" || info.StorageClass == "DEEP_ARCHIVE"
-		if !fn(Object{Name: name, Size: info.Size, Modified: info.LastModified, Archived: archived}) {
+		if !fn(Object{Name: name, Size: info.Size, Modified: info.LastModified, Archived: isArchive(info.StorageClass)}) {
 			return nil
 		}
 	}
 	return context.Cause(ctx) // minio-go ends a listing silently when its context ends.
 }
+
+func isArchive(class string) bool { return class == "GLACIER" || class == "DEEP_ARCHIVE" }
 
 func (s *s3) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {

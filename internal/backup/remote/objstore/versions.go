@@ -17,16 +17,26 @@ import (
 // maxVersions bounds the versions of one object that Purge handles.
 const maxVersions = 10_000
 
-// Bucket is the part of an S3 store that deals with versioning.
+// Bucket is the part of an S3 store that deals with versioning and Object Lock.
 type Bucket interface {
 	// Versioned reports whether the bucket is known to keep deleted objects.
 	Versioned(ctx context.Context) bool
 	// ListVersions calls fn, until it returns false, for the versions of the objects whose names have
-	// the prefix and sort after after. If it has to begin again, it calls restart first.
+	// the prefix and sort after after, each one's newest first. If it has to begin again, it calls restart first.
 	ListVersions(ctx context.Context, prefix, after string, restart func(), fn func(Version) bool) error
 	// Purge permanently removes an object if it has been deleted for minAge. It returns the bytes
 	// that it has freed, and those that Object Lock keeps. It never bypasses a lock.
 	Purge(ctx context.Context, name string, minAge time.Duration) (freed, locked int64, err error)
+	// CheckObjectLock returns ErrNoObjectLock unless the bucket has Object Lock. It reports whether the
+	// bucket's default retention is in governance mode.
+	CheckObjectLock(ctx context.Context) (governance bool, err error)
+	// Lock keeps a version in compliance mode until a time. It never shortens a lock.
+	Lock(ctx context.Context, v Version, until time.Time) error
+	// Now returns the store's time.
+	Now(ctx context.Context) (time.Time, error)
+	// AsOf returns the objects as they were before a time, by the store's clock, for reading only. It shows the
+	// first version of a permanent object, even if that had been deleted. Closing it closes the bucket's Store.
+	AsOf(t time.Time, permanent func(name string) bool) Store
 }
 
 // Version is a version of an object, or a delete marker.
@@ -34,9 +44,11 @@ type Version struct {
 	Name           string
 	Size           int64
 	Latest, Marker bool
+	Modified       time.Time
 
-	id  string
-	age time.Duration // age is by the store's clock or by ours, whichever gives less.
+	id       string
+	archived bool
+	age      time.Duration // age is by the store's clock or by ours, whichever gives less.
 }
 
 // DeletedFor reports whether v shows that its object is deleted, and has been for minAge.
@@ -76,6 +88,7 @@ func (s *s3) ListVersions(ctx context.Context, prefix, after string, restart fun
 			storeTime := time.Unix(s.transport.storeTime.Load(), 0)
 			v := Version{
 				Name: info.Key[len(s.prefix):], Size: info.Size, Latest: info.IsLatest, Marker: info.IsDeleteMarker,
+				Modified: info.LastModified, archived: isArchive(info.StorageClass),
 				id: info.VersionID, age: max(0, min(time.Since(info.LastModified), storeTime.Sub(info.LastModified))),
 			}
 			if !fn(v) {

@@ -22,6 +22,8 @@ import { noteList } from './tasks.js'
  * @property {string} [at]
  * @property {string} [timeZone]
  * @property {string} [keepDeleted] a duration in seconds, such as "3600s"
+ * @property {string} [lock] a duration in seconds
+ * @property {string} [lockError]
  * @property {boolean} [paused]
  * @property {number} [media]
  * @property {string} [last]
@@ -90,11 +92,12 @@ function editRule(rule, remotes) {
       const exclude = namesIn(excluded, rule.exclude)
       const all = paths.length === 0
       const keepDeleted = deletedFor ? `${await parseSeconds(deletedFor)}s` : undefined
-      const request = { name, remote, paths, all, keep, exclude, at, timeZone, keepDeleted }
+      const request = { name, remote, paths, all, keep, exclude, at, timeZone, keepDeleted, lock: rule.lock }
       await confirmDeletions(request)
       const { notes } = await call('RemoteService/SetRemoteRule', request)
       toast(`Saved the rule ${name}.`, atoll('remote rule set', [name, remote, ...all ? [] : paths], all && '--all', '--keep', keep,
-        exclude.flatMap(path => ['--exclude', path]), at && ['--at', at], timeZone && ['--time-zone', timeZone], deletedFor && ['--keep-deleted', deletedFor]))
+        exclude.flatMap(path => ['--exclude', path]), at && ['--at', at], timeZone && ['--time-zone', timeZone], deletedFor && ['--keep-deleted', deletedFor],
+        rule.lock && ['--lock', rule.lock]))
       if (notes) ask({ title: `Saved the rule ${name}`, body: noteList(notes) })
     },
   })
@@ -145,10 +148,11 @@ function ruleTable(refresh) {
           rule.name,
           h('div', { class: 'soft' }, `Copies ${rule.paths?.join(', ') ?? 'all media'} to ${rule.remote}; keeps ${describeSchedule(rule.keep)}`),
           rule.exclude && h('div', { class: 'soft' }, `Leaves out ${rule.exclude.join(', ')}`),
-          h('div', { class: 'error' }, rule.error),
+          rule.lock && h('div', { class: 'soft' }, 'Keeps its copies locked'),
+          h('div', { class: 'error' }, rule.error ?? rule.lockError),
         ],
       },
-      { title: 'State', cell: rule => rule.paused ? pill('paused', 'warn') : rule.error ? pill('failed', 'bad') : pill('active', 'ok') },
+      { title: 'State', cell: rule => rule.paused ? pill('paused', 'warn') : rule.error || rule.lockError ? pill('failed', 'bad') : pill('active', 'ok') },
       { title: 'Media', class: 'number minor', cell: rule => rule.media ?? 0 },
       { title: 'Last run', class: 'minor', cell: rule => when(rule.last) },
       {

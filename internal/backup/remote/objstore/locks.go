@@ -1,0 +1,74 @@
+package objstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
+
+// ErrNoObjectLock means that a store cannot lock objects.
+var ErrNoObjectLock = fmt.Errorf("the store has no Object Lock: %w", atoll.ErrInvalid)
+
+func (s *s3) CheckObjectLock(ctx context.Context) (governance bool, err error) {
+	var state string
+	var mode *minio.RetentionMode
+	err = s.retry(ctx, "read", "the Object Lock configuration", func() (err error) {
+		state, mode, _, _, err = s.client.GetObjectLockConfig(ctx, s.bucket)
+		return err
+	})
+	if errors.Is(err, atoll.ErrInvalid) || errors.Is(err, atoll.ErrUnsupported) || err == nil && state != "Enabled" {
+		return false, ErrNoObjectLock
+	}
+	return mode != nil && *mode == minio.Governance, err
+}
+
+func (s *s3) Now(ctx context.Context) (time.Time, error) {
+	if err := s.List(ctx, TempPrefix, "", func(Object) bool { return false }); err != nil {
+		return time.Time{}, err
+	}
+	seconds := s.transport.storeTime.Load()
+	if seconds == 0 {
+		return time.Time{}, fmt.Errorf("the store's answers have no date: %w", atoll.ErrUnsupported)
+	}
+	return time.Unix(seconds, 0), nil
+}
+
+func (s *s3) Lock(ctx context.Context, v Version, until time.Time) error {
+	if v.id == "" { // The request would go to whatever is current.
+		return fmt.Errorf("the store lists a version of %s without an ID: %w", v.Name, atoll.ErrUnsupported)
+	}
+	refusal := s.retain(ctx, v, until, false)
+	if !errors.Is(refusal, atoll.ErrDenied) && !errors.Is(refusal, atoll.ErrInvalid) {
+		return refusal
+	}
+	var mode *minio.RetentionMode
+	var end *time.Time
+	err := s.retry(ctx, "read the lock of", v.Name, func() (err error) {
+		mode, end, err = s.client.GetObjectRetention(ctx, s.bucket, s.prefix+v.Name, v.id)
+		return err
+	})
+	switch {
+	case errors.Is(err, atoll.ErrInvalid) || err == nil && (mode == nil || end == nil): // It has no lock.
+		return refusal
+	case err != nil:
+		return fmt.Errorf("%w; %w", refusal, err)
+	case *mode == minio.Governance: // S3 counts a change of the mode as a bypass, although this one tightens the lock.
+		if end.After(until) {
+			until = *end
+		}
+		return s.retain(ctx, v, until, true)
+	case *mode == minio.Compliance && !end.Before(until):
+		return nil
+	}
+	return refusal
+}
+
+func (s *s3) retain(ctx context.Context, v Version, until time.Time, bypass bool) error {
+	o := minio.PutObjectRetentionOptions{Mode: new(minio.Compliance), RetainUntilDate: &until, VersionID: v.id, GovernanceBypass: bypass}
+	return s.retry(ctx, "lock", v.Name, func() error { return s.client.PutObjectRetention(ctx, s.bucket, s.prefix+v.Name, o) })
+}
