@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -103,14 +102,10 @@ func (r *lockedRemote) outlastItsKey(meanwhile func()) {
 		r.t.Error("the past has taken a copy")
 	}
 
-	// The locked version comes back protected, with the command that locks it.
-	fresh.mentions("protected", "versions", "disk")
-	command := regexp.MustCompile(`"atoll\s+(protect\s+disk@1\s[^"]+)"`).FindStringSubmatch(said)
-	if command == nil || strings.Contains(fresh.atoll("versions", "disk"), "locked") {
-		r.t.Fatalf("the restore has locked a version, or does not say how to:\n%s", said)
+	if !strings.Contains(said, "locked disk@1 again") || !strings.Contains(fresh.atoll("versions", "disk"), "locked") {
+		r.t.Errorf("the restore has not locked the version:\n%s", said)
 	}
-	fresh.mentions("locked until", strings.Fields(command[1])...)
-	fresh.mentions("was locked", "remote", "restore", "rescue", "disk@1", "--as", "drill")
+	fresh.mentions("not restored: the lock of drill@1", "remote", "restore", "rescue", "disk@1", "--as", "drill")
 	fresh.atoll("rm", "drill", "--now", "--yes")
 }
 

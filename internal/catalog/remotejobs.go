@@ -45,6 +45,8 @@ type RemoteJob struct {
 	Versions bool `json:"versions,omitempty"`
 	// MarkedOnly restricts Versions to the named, protected and released ones. An older server brings all.
 	MarkedOnly bool `json:"markedOnly,omitempty"`
+	// Locks makes a restore lock the versions whose originals were locked. It needs LevelLockedVersions.
+	Locks bool `json:"locks,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.
 	Source   string `json:"source,omitempty"`
 	ReadData bool   `json:"readData,omitempty"` // ReadData makes a verification read every object.

@@ -15329,6 +15329,7 @@ type RestoreFromRemoteRequest struct {
 	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
 	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, access keys, settings, rules and directories without media
 	Live          bool                   `protobuf:"varint,242,opt,name=live,proto3" json:"live,omitempty"`                            // like all, but without deleted media; leave all unset, so that an older server refuses
+	NoLocks       bool                   `protobuf:"varint,243,opt,name=no_locks,json=noLocks,proto3" json:"no_locks,omitempty"`       // do not lock the versions whose originals were locked; new_name and allow_holes imply it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -15443,6 +15444,13 @@ func (x *RestoreFromRemoteRequest) GetMediaOnly() bool {
 func (x *RestoreFromRemoteRequest) GetLive() bool {
 	if x != nil {
 		return x.Live
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetNoLocks() bool {
+	if x != nil {
+		return x.NoLocks
 	}
 	return false
 }
@@ -20829,7 +20837,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xe5\x02\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\x81\x03\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
@@ -20846,7 +20854,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
 	"\n" +
 	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\x12\x13\n" +
-	"\x04live\x18\xf2\x01 \x01(\bR\x04live\"\xbb\x01\n" +
+	"\x04live\x18\xf2\x01 \x01(\bR\x04live\x12\x1a\n" +
+	"\bno_locks\x18\xf3\x01 \x01(\bR\anoLocks\"\xbb\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x1f\n" +

@@ -146,7 +146,7 @@ func (h history) expiredWithMarks(expired []Copy, rule string) []Copy {
 
 // NeedsMarks reports whether the copy lists more than a restore of its own version brings back.
 func (c Copy) NeedsMarks() bool {
-	return slices.ContainsFunc(c.Meta.Marks, func(m Mark) bool { return m.Version != c.Version || m.guarded() || m.Release })
+	return slices.ContainsFunc(c.Meta.Marks, func(m Mark) bool { return m.Version != c.Version || m.Protected || m.Release })
 }
 
 // copiesToRestore returns the copies that a job restores before last.
@@ -187,9 +187,7 @@ func (v *versionRestore) restoreMarks(ctx context.Context, copies []Copy, marks 
 			c := byVersion[m.Version]
 			i := slices.IndexFunc(st.Versions, func(x medium.Version) bool { return c.ID != "" && x.Props[propCopy] == c.ID && !x.Hidden() })
 			if i >= 0 {
-				m.Protected = m.Protected || m.LockedUntil.After(v.cat.Clock().Now()) // It stands in for the lock.
 				m.apply(st, &st.Versions[i], c.Meta.Memo)
-				v.noteLock(v.job, v.rec.Name, st.Versions[i].Number, m.LockedUntil)
 			}
 		}
 		return nil

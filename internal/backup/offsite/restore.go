@@ -52,6 +52,9 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	if j.Temporary && (err == nil || unusableBase(err)) { // Its clones report what that means for them.
 		return r.removeIncomplete(ctx, j)
 	}
+	if err == nil && !j.Versions { // Otherwise fillVersions has done it.
+		err = r.restoreLocks(ctx, j, rec, []Copy{c}, c.Meta.Marks)
+	}
 	if err != nil {
 		return err
 	}
@@ -103,10 +106,7 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if resumed > 0 {
 		j.note("resumed after %s", atoll.HumanSize(resumed))
 	}
-	version, err := pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: restoreMemo(c, j.Remote)})
-	if err == nil {
-		r.noteLock(j, rec.Name, version.Number, c.Meta.LockedUntil)
-	}
+	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: restoreMemo(c, j.Remote)})
 	return err
 }
 

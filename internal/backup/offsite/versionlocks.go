@@ -1,18 +1,23 @@
 package offsite
 
 import (
+	"context"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
-// A copy records the lock of its version, but a restore sets none: nobody could delete the result of a drill, and
-// whoever can write to a plaintext store could fill the cluster for a century.
+// A copy records the lock of its version, and a restore sets it again. This has nothing to do with the store's Object Lock.
 
 // propSchedule is maintenance.PropMadeBy, the property of the versions that a schedule has taken.
 const propSchedule = "schedule"
+
+// maxPlaintextLock bounds the locks that are taken from a plaintext store, since whoever can write to it can choose their dates.
+const maxPlaintextLock = 366 * 24 * time.Hour
 
 // lockedUntil returns the date of a version's lock, or zero if none holds. It leaves out postponements, so that
 // another attempt at a copy has the same metadata.
@@ -23,13 +28,80 @@ func lockedUntil(v medium.Version, now time.Time) time.Time {
 	return time.Time{}
 }
 
-// noteLock says how to give a restored version the lock that the original has.
-func (r *Runner) noteLock(j *job, name string, number uint64, until time.Time) {
-	if j.Temporary || !until.After(r.cat.Clock().Now()) {
-		return
+// originalLock returns the end of the lock of a copy's version. The marks of a later copy may know of an extension.
+func originalLock(c Copy, marks []Mark) time.Time {
+	until := c.Meta.LockedUntil
+	for _, m := range marks {
+		if m.Version == c.Version && m.LockedUntil.After(until) {
+			until = m.LockedUntil
+		}
 	}
-	command := fmt.Sprintf("atoll protect %s@%d --until %s", name, number, until.UTC().Format(time.RFC3339))
-	if text := fmt.Sprintf("the original of %s@%d was locked; to lock it again, run %q", name, number, command); !slices.Contains(j.Notes, text) {
-		j.note("%s", text)
+	return until
+}
+
+// restoreLocks locks the versions that were restored from copies as their originals were, or notes that it has not.
+// It comes last, so that no lock keeps an incomplete medium from being removed. It may be repeated.
+func (r *Runner) restoreLocks(ctx context.Context, j *job, rec catalog.Medium, copies []Copy, marks []Mark) error {
+	st, now := r.cat.State(), r.cat.Clock().Now()
+	byCopy := map[string]time.Time{}
+	for _, c := range copies {
+		if until := originalLock(c, marks); until.After(now) && !c.Hidden {
+			byCopy[c.ID] = until
+		}
 	}
+	if len(byCopy) == 0 || j.Temporary {
+		return nil
+	}
+	o, err := r.opts.Media.Acquire(ctx, rec)
+	if err != nil {
+		return err
+	}
+	defer o.Release()
+
+	longest := st.LongestLock()
+	if st.Remotes[j.Remote].KeyFile == "" {
+		longest = min(longest, maxPlaintextLock)
+	}
+	limit, wanted := now.Add(longest), map[uint64]time.Time{}
+	var lastToEnd uint64 // lastToEnd is the version whose original is locked until end.
+	var end time.Time
+	for i, v := range naming.Visible(o.State()) {
+		id := v.Props[propCopy]
+		if last := copies[len(copies)-1]; i == 0 && id == "" && strings.HasPrefix(v.Memo, restoreMemo(last, j.Remote)) {
+			id = last.ID // A restore of a single version does not set the property.
+		}
+		until, locked := byCopy[id]
+		if !locked {
+			continue
+		}
+		if until.After(end) {
+			lastToEnd, end = v.Number, until
+		}
+		if wanted[v.Number] = until; until.After(limit) {
+			wanted[v.Number] = limit
+		}
+	}
+	if len(wanted) == 0 {
+		return nil
+	}
+	what := fmt.Sprintf("%s@%d", rec.Name, lastToEnd)
+	command := fmt.Sprintf("atoll protect %s --until %s", what, end.UTC().Format(time.RFC3339))
+	if len(wanted) > 1 {
+		what += fmt.Sprintf(" and %d more", len(wanted)-1)
+	}
+	if !j.Locks {
+		j.note("not restored: the lock of %s; set it with %q", what, command)
+		return nil
+	}
+	if err := o.Volume().Settled(ctx); err != nil {
+		return err
+	}
+	if err := o.Medium().Lock(ctx, wanted); err != nil {
+		return fmt.Errorf("%q is restored, but not its locks: %w", rec.Name, err)
+	}
+	j.note("locked %s again, until %s", what, wanted[lastToEnd].UTC().Format(time.RFC3339))
+	if end.After(limit) {
+		j.note("max-lock or an unencrypted store has limited the locks of %s; the original's date is set by %q", rec.Name, command)
+	}
+	return nil
 }

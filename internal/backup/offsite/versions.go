@@ -106,7 +106,11 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 	if err := v.deleteOrigins(ctx, earlier); err != nil || !v.job.Versions {
 		return err
 	}
-	return v.restoreMarks(ctx, append(earlier, last), last.Meta.Marks)
+	copies := append(earlier, last)
+	if err := v.restoreMarks(ctx, copies, last.Meta.Marks); err != nil {
+		return err
+	}
+	return v.restoreLocks(ctx, v.job, v.rec, copies, last.Meta.Marks)
 }
 
 // restoreLast restores the job's own copy. The clones of earlier versions do not depend on that.
@@ -263,9 +267,6 @@ func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageW
 	version, err := commit(ctx, opts)
 	if err == nil {
 		v.base = version
-	}
-	if err == nil && !c.Hidden {
-		v.noteLock(v.job, v.rec.Name, version.Number, c.Meta.LockedUntil)
 	}
 	return err
 }

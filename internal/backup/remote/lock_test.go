@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +119,7 @@ func TestObjectLock(t *testing.T) {
 			check(t, restores(s.asOf(before), id, v))
 		}
 	})
+	t.Run("requests", func(t *testing.T) { requestsForLocks(t, server) })
 	t.Run("no Object Lock", func(t *testing.T) {
 		_, err := newLockingStore(t, server, server.VersionedConfig(t, false)).CheckObjectLock(t.Context())
 		wantError(t, err, objstore.ErrNoObjectLock)
@@ -169,6 +172,35 @@ func lockedCopiesOutlastTheKey(t *testing.T, s *lockingStore) {
 		t.Errorf("the clone has %d copies and the label %q, and the description is %q", len(copies), label, users)
 	}
 	wantError(t, past.Forget(ctx, third.ID), atoll.ErrReadOnly)
+}
+
+// An extension takes one request for each object. Other jobs take few, however large the copies are.
+func requestsForLocks(t *testing.T, server *s3test.Server) {
+	const packs, overhead = 200, 25
+	var requests atomic.Int64
+	proxy, config := s3test.NewProxy(t, server), server.LockingConfig(t, 0)
+	proxy.SetFaults(func(*http.Request) s3test.Fault { requests.Add(1); return s3test.None })
+	config.Proxy = proxy.Endpoint
+	s, v := newLockingStore(t, server, config), firstVersion(packs)
+	s.r.packPages, s.r.blockExtents, s.r.batchPacks = 1, blockExtents, batchPacks
+	count := func(what string, days, objects int) {
+		requests.Store(0)
+		locked := len(must(s.lockFor(days))(t))
+		t.Logf("%s: %d requests lock %d objects", what, requests.Load(), locked)
+		if locked != objects || requests.Load() > int64(objects+overhead) {
+			t.Errorf("%s: want %d objects, and at most %d more requests", what, objects, overhead)
+		}
+	}
+	copyOf(t, s.r, v)
+	first := len(s.data())
+	if first < packs {
+		t.Fatalf("the copy has only %d objects", first)
+	}
+	count("the first copy", 1, first)
+	count("nothing new", 1, 0)
+	copyOf(t, s.r, v.next(func(v *version) { v.write(0, 2) }))
+	count("the next copy", 1, len(s.data())-first)
+	count("an extension", 2, len(s.data()))
 }
 
 func lockingResumes(t *testing.T, s *lockingStore) {

@@ -234,9 +234,12 @@ is the newest copy of the medium of that name. If it could mean several, the
 command lists their sources, which you can give instead. Nothing is overwritten.
 
 --all restores every medium under its last name, or says why not, and fails if
-one that was not deleted is missing. It also restores named, protected and
-released versions, users, access keys, settings, directories and rules; the
+one that was not deleted is missing. It also restores named, protected, locked
+and released versions, users, access keys, settings, directories and rules; the
 rules stay paused until you resume them. It can be run again.
+
+A version that was locked is locked again, so nobody can delete its medium
+before that date. --as, --allow-holes and --no-locks leave the locks out.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends. If a restore fails, run it again
@@ -279,6 +282,7 @@ to resume.`,
 	f.BoolVar(&q.Live, "live", false, "with --all, leave out the media that had been deleted")
 	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore only media and their directories")
 	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
+	f.BoolVar(&q.NoLocks, "no-locks", false, "do not lock the versions that were locked, as for a drill")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
 	f.BoolVar(&q.AllowHoles, "allow-holes", false, "restore what is intact of a damaged copy; list the rest, and exit with 10")

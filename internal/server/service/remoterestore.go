@@ -255,6 +255,8 @@ func (b *Backend) restoreJob(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
 		AllowHoles: q.AllowHoles, Versions: q.Versions && !c.Hidden || markedOnly, MarkedOnly: markedOnly,
 	}
+	// Under another name it is a second medium, like a clone. One with holes must give way to a better restore.
+	j.Locks = !q.NoLocks && q.NewName == "" && !q.AllowHoles && b.cat.State().Cluster.Level >= catalog.LevelLockedVersions
 	if q.NewName == "" { // A temporary parent would get that name too.
 		families.Prepare(&j, c)
 	}

@@ -128,8 +128,11 @@ func checkDistinct(st *catalog.State, rule catalog.RemoteRule) error {
 
 // ruleNotes says what a user may not expect of a rule that was just set.
 func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule catalog.RemoteRule) (notes []string) {
-	if before.RemoteRules[rule.Name].Lock > 0 && rule.Lock == 0 {
+	switch locked := before.RemoteRules[rule.Name].Lock > 0; {
+	case locked && rule.Lock == 0:
 		notes = append(notes, "the rule no longer locks its copies; their present locks run out")
+	case !locked && rule.Lock > 0:
+		notes = append(notes, `expired copies keep their space until a lifecycle rule for noncurrent versions or "atoll remote prune --purge-after AGE" frees it`)
 	}
 	for _, path := range slices.Concat(rule.Paths, rule.Exclude) {
 		if _, err := b.cat.Entry(ctx, path); errors.Is(err, atoll.ErrNotExist) {

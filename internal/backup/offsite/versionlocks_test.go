@@ -1,0 +1,93 @@
+package offsite_test
+
+import (
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+const lockDay = 24 * time.Hour
+
+func (s *site) lock(version string, until time.Time) {
+	s.ok(s.api.Versions.UpdateVersion(s.t.Context(), &atollv1.UpdateVersionRequest{Name: version, LockUntil: timestamppb.New(until)}))
+}
+
+// lockedDays returns for how many days after a time each of a medium's versions is locked, rounded.
+func (s *site) lockedDays(name string, since time.Time) map[uint64]int {
+	list, err := s.api.Versions.ListVersions(s.t.Context(), &atollv1.ListVersionsRequest{Name: name})
+	s.ok(nil, err)
+	days := map[uint64]int{}
+	for _, v := range list.Versions {
+		if v.LockedUntil != nil {
+			days[v.Number] = int(v.LockedUntil.AsTime().Sub(since).Round(lockDay) / lockDay)
+		}
+	}
+	return days
+}
+
+func TestRestoreBringsLocksBack(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		store, began := t.TempDir(), time.Now()
+		old := newSite(t, store)
+		old.create("v", 1<<20)
+		for _, v := range []struct {
+			name string
+			days time.Duration
+		}{{"v@1", 5}, {"v@2", 0}, {"v@3", 900}, {"v@4", 30}} {
+			old.write("v", 0, 4096)
+			old.ok(old.api.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"v"}}))
+			if v.days > 0 {
+				old.lock(v.name, began.Add(v.days*lockDay))
+			}
+			if v.name == "v@4" { // Only the last copy knows of this extension.
+				old.lock("v@1", began.Add(9*lockDay))
+			}
+			old.copy(v.name)
+		}
+		clienttest.Stop(t, old.Server)
+
+		type request = atollv1.RestoreFromRemoteRequest
+		one := []string{"v"}
+		for _, c := range []struct {
+			q       *request
+			maxLock string
+			want    map[uint64]int
+			note    string
+		}{
+			{&request{Copies: one}, "", map[uint64]int{1: 30}, "locked v@1 again"},
+			{&request{All: true}, "", map[uint64]int{1: 9, 2: 366, 3: 30}, "unencrypted store has limited"},
+			{&request{Copies: one, Versions: true}, "20d", map[uint64]int{1: 9, 3: 20, 4: 20}, "atoll protect v@3 --until"},
+			{&request{All: true, NoLocks: true}, "", nil, "not restored: the lock of v@2 and 2 more"},
+			{&request{Copies: one, NewName: "v"}, "", nil, "not restored: the lock of v@1"},
+			{&request{Copies: one, AllowHoles: true}, "", nil, "not restored: the lock of v@1"},
+			{&request{Copies: []string{"v@2"}}, "", nil, ""},
+		} {
+			s := newSite(t, store)
+			if c.maxLock != "" {
+				s.ok(s.api.Cluster.SetConfig(t.Context(), &atollv1.SetConfigRequest{Name: "max-lock", Value: c.maxLock}))
+			}
+			c.q.Remote = "vault"
+			notes, _ := s.finish(s.api.Remotes.RestoreFromRemote(t.Context(), c.q))
+			if got := s.lockedDays("v", began); !maps.Equal(got, c.want) || !strings.Contains(notes, c.note) {
+				t.Errorf("%v: locked for %v days, want %v; the notes are %q", c.q, got, c.want, notes)
+			}
+			_, err := s.api.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "v", Now: true})
+			if c.want == nil && err != nil || c.want != nil && !errors.Is(err, atoll.ErrBusy) {
+				t.Errorf("%v: delete the medium: %v", c.q, err)
+			}
+			clienttest.Stop(t, s.Server)
+		}
+	})
+}
