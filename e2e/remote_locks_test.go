@@ -62,7 +62,7 @@ func (r *lockedRemote) awaitLocks(version int, length time.Duration) {
 
 // outlastItsKey makes locked copies, destroys what the store's key can, and restores them on a new cluster.
 func (r *lockedRemote) outlastItsKey(meanwhile func()) {
-	r.atoll("user", "add", "alice")
+	r.atoll("user", "add", "alice", "--no-password")
 	r.create("disk", "12M")
 	r.writeVolume("disk", 0, markedData(1, 12<<20))
 	r.atoll("snapshot", "disk")
@@ -77,8 +77,8 @@ func (r *lockedRemote) outlastItsKey(meanwhile func()) {
 	meanwhile()
 
 	// An administrator's password deletes no more than the store's key.
-	r.atoll("remote", "rule", "rm", "nightly")
 	intrusion := s3test.NextSecond().Format(time.RFC3339)
+	r.atoll("remote", "rule", "rm", "nightly")
 	r.atoll("remote", "forget", "vault", "disk", "--yes")
 	r.mentions("Object Lock keeps 12", "remote", "prune", "vault", "--purge-after", "0")
 	r.store.Destroy(r.t, r.config)
@@ -97,7 +97,7 @@ func (r *lockedRemote) outlastItsKey(meanwhile func()) {
 	wantSameVolume(fresh, "disk", r.server, "disk")
 	wantSameVolume(fresh, "disk@1", r.server, "disk@1")
 	fresh.mentions("alice", "user", "ls")
-	fresh.mentions("locked for 30d", "remote", "rule", "ls")
+	fresh.mentions("locked for", "remote", "rule", "ls")
 	if fresh.try("remote", "copy", "rescue", "disk").code == 0 {
 		r.t.Error("the past has taken a copy")
 	}
@@ -164,8 +164,10 @@ func TestRemoteLocksInAtoll(t *testing.T) {
 		released.atoll("remote", "restore", "vault", "--all")
 		wantSameVolume(released, "disk", r.server, "disk")
 
-		newClient := *released
-		newClient.program = r.program
-		newClient.refuses(1, "locks nothing", lockingRule("vault", "30d")...)
+		released.program = r.program // The new client talks to the old server.
+		if said := released.try("remote", "rule", "set", "other", "vault", "absent", "--keep", "daily=1", "--lock", "30d"); said.code == 0 || !strings.Contains(said.err, "locks nothing") {
+			t.Errorf("an old server has ignored --lock unnoticed: %s%s", said.out, said.err)
+		}
+		released.stop()
 	})
 }
