@@ -52,6 +52,9 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	if j.Temporary && (err == nil || unusableBase(err)) { // Its clones report what that means for them.
 		return r.removeIncomplete(ctx, j)
 	}
+	if err == nil && !j.Versions { // Otherwise fillVersions has done it.
+		err = r.restoreLocks(ctx, j, rec, []Copy{c}, c.Meta.Marks)
+	}
 	if err != nil {
 		return err
 	}

@@ -184,6 +184,9 @@ func (a *App) printCopies(copies []*atollv1.Copy) {
 		} else if c.CurrentName != "" && c.CurrentName != c.Name {
 			name += " (now " + c.CurrentName + ")"
 		}
+		if c.LockedUntil != nil {
+			name += " (" + lockText(c.LockedUntil) + ")"
+		}
 		source := "-"
 		if cluster, medium, known := strings.Cut(c.Source, "/"); known {
 			source = fmt.Sprintf("%.8s/%.8s", cluster, medium)
@@ -231,9 +234,12 @@ is the newest copy of the medium of that name. If it could mean several, the
 command lists their sources, which you can give instead. Nothing is overwritten.
 
 --all restores every medium under its last name, or says why not, and fails if
-one that was not deleted is missing. It also restores named, protected and
-released versions, users, access keys, settings, directories and rules; the
+one that was not deleted is missing. It also restores named, protected, locked
+and released versions, users, access keys, settings, directories and rules; the
 rules stay paused until you resume them. It can be run again.
+
+A version that was locked is locked again, so nobody can delete its medium
+before that date. --as, --allow-holes and --no-locks leave the locks out.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends. If a restore fails, run it again
@@ -276,6 +282,7 @@ to resume.`,
 	f.BoolVar(&q.Live, "live", false, "with --all, leave out the media that had been deleted")
 	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore only media and their directories")
 	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
+	f.BoolVar(&q.NoLocks, "no-locks", false, "do not lock the versions that were locked, as for a drill")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
 	f.BoolVar(&q.AllowHoles, "allow-holes", false, "restore what is intact of a damaged copy; list the rest, and exit with 10")
@@ -307,7 +314,8 @@ func (a *App) remoteForget() *cobra.Command {
 		Use:   "forget REMOTE (NAME[@VERSION]|ID)...",
 		Short: "Permanently delete copies from a store, and free their space",
 		Long: `Permanently delete copies from a store, and free the space that no other copy
-needs. NAME alone is every copy of that name. The other copies stay complete.`,
+needs. NAME alone is every copy of that name. The other copies stay complete.
+In a bucket with Object Lock, the data stay until their locks end.`,
 		Example:           "  atoll remote forget vault disk1@41\n  atoll remote forget vault old-disk -n",
 		Args:              remoteAndNames("copy"),
 		ValidArgsFunction: a.completeRemote(false),
