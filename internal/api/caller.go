@@ -130,7 +130,7 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 			r.Header.Del(headerForwarded)
 		}
 		defer closeOnRevocation(r, who.Grant)()
-		ctx, served := withRequest(r, who)
+		ctx, served := withRequest(w, r, who)
 		defer served()
 		next.ServeHTTP(w, r.WithContext(WithCaller(ctx, who)))
 	})

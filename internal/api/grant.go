@@ -2,9 +2,12 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 )
@@ -51,27 +54,68 @@ func closeOnRevocation(r *http.Request, g *Grant) (stop func() bool) {
 
 type requestKey struct{}
 
-// withRequest returns a request's context, in which CloseAfter has an effect until served is called. Another server's
-// HTTP/2 connection carries the requests of many users, so that server has to close its own client's.
-func withRequest(r *http.Request, who Caller) (_ context.Context, served func()) {
-	if who.Root || who.Member != "" && r.ProtoMajor > 1 {
-		return r.Context(), func() {}
-	}
-	serving, served := context.WithCancel(context.Background()) // The request's own context ends if the client only stops sending.
-	return context.WithValue(r.Context(), requestKey{}, serving), served
+// serving is an HTTP request that is being served, with the rights that it holds.
+type serving struct {
+	mu   sync.Mutex // mu guards held, and is held during a cut, which must not follow the end of the request.
+	held map[any]func()
+	over bool
+
+	conn   net.Conn
+	stream http.ResponseWriter // stream is nil unless the connection carries other requests too.
 }
 
-// CloseAfter closes the connection of the request that ctx belongs to, if there is one and access ends before it.
-func CloseAfter(ctx, access context.Context) {
-	request, _ := ctx.Value(requestKey{}).(context.Context)
-	c, _ := ctx.Value(connectionKey{}).(net.Conn)
-	if request == nil || c == nil {
+// withRequest returns a request's context, in which HoldForRequest has an effect until served is called.
+func withRequest(w http.ResponseWriter, r *http.Request, who Caller) (_ context.Context, served func()) {
+	conn, ok := r.Context().Value(connectionKey{}).(net.Conn)
+	if who.Root || !ok {
+		return r.Context(), func() {}
+	}
+	s := &serving{conn: conn}
+	if r.ProtoMajor > 1 {
+		s.stream = w
+	}
+	return context.WithValue(r.Context(), requestKey{}, s), s.end
+}
+
+func (s *serving) end() {
+	s.mu.Lock()
+	held := s.held
+	s.held, s.over = nil, true
+	s.mu.Unlock()
+	for _, release := range held {
+		release()
+	}
+}
+
+// cut ends the request. Another server's HTTP/2 connection carries the requests of many users, so only a stream of
+// that is reset, which a deadline in the past does.
+func (s *serving) cut() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.over || s.stream != nil && http.NewResponseController(s.stream).SetWriteDeadline(time.Unix(1, 0)) == nil {
 		return
 	}
-	stop := context.AfterFunc(access, func() {
-		if request.Err() == nil {
-			_ = c.Close()
-		}
-	})
-	context.AfterFunc(request, func() { stop() })
+	conn := s.conn
+	if wrapped, ok := conn.(*tls.Conn); ok { // TLS would wait for a client that does not read.
+		conn = wrapped.NetConn()
+	}
+	_ = conn.Close() // It may be closed already.
+}
+
+// HoldForRequest calls hold, once for each right, if ctx belongs to a user's HTTP request. cut ends that request,
+// and release is called when it has been served. right must be comparable.
+func HoldForRequest(ctx context.Context, right any, hold func(cut func()) (release func())) {
+	s, ok := ctx.Value(requestKey{}).(*serving)
+	if !ok {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.over || s.held[right] != nil {
+		return
+	}
+	if s.held == nil {
+		s.held = map[any]func(){}
+	}
+	s.held[right] = hold(s.cut)
 }

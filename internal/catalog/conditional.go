@@ -29,3 +29,20 @@ func (c *Catalog) deleteIfPresent(ctx context.Context, key string) (found bool, 
 	_, err = c.deleteAt(ctx, key, got[0].Mod)
 	return true, err
 }
+
+// deleteLatest deletes a key, also if it is written meanwhile. It retries until its deadline, since each lost race is
+// another change's success.
+func (c *Catalog) deleteLatest(ctx context.Context, key string) (found bool, err error) {
+	ctx, done := bound(ctx)
+	defer done()
+	for {
+		got, err := c.read(ctx, key)
+		if err != nil || got[0].Mod == 0 {
+			return found, err
+		}
+		found = true
+		if deleted, err := c.deleteAt(ctx, key, got[0].Mod); deleted || err != nil {
+			return found, err
+		}
+	}
+}

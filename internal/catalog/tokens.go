@@ -64,7 +64,7 @@ func (c *Catalog) DropToken(ctx context.Context, id string) error {
 	if err := checkToken(id); err != nil {
 		return err
 	}
-	if _, err := c.deleteIfPresent(ctx, tokenKey(id)); err != nil {
+	if _, err := c.deleteLatest(ctx, tokenKey(id)); err != nil {
 		return fmt.Errorf("drop join token %s: %w", id, err)
 	}
 	return nil

@@ -210,7 +210,7 @@ func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
 	if err := CheckUserName(name); err != nil {
 		return err
 	}
-	found, err := c.deleteIfPresent(ctx, userKey(name))
+	found, err := c.deleteLatest(ctx, userKey(name))
 	if err == nil && !found {
 		err = atoll.ErrNotExist
 	}

@@ -1523,6 +1523,7 @@ type ResumeDeletionResponse struct {
 	Due           []*DueDeletion         `protobuf:"bytes,3,rep,name=due,proto3" json:"due,omitempty"`             // only in a dry run; at most 1000
 	Omitted       int32                  `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`    // further entries of due
 	Unchecked     []string               `protobuf:"bytes,5,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // the errors of stores and media that the dry run could not read
+	Access        []string               `protobuf:"bytes,6,rep,name=access,proto3" json:"access,omitempty"`       // only in a dry run: the users, grants, keys and public buckets in force, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1588,6 +1589,13 @@ func (x *ResumeDeletionResponse) GetOmitted() int32 {
 func (x *ResumeDeletionResponse) GetUnchecked() []string {
 	if x != nil {
 		return x.Unchecked
+	}
+	return nil
+}
+
+func (x *ResumeDeletionResponse) GetAccess() []string {
+	if x != nil {
+		return x.Access
 	}
 	return nil
 }
@@ -9051,7 +9059,8 @@ type RestoreVersionResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       *Version               `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Saved         *Version               `protobuf:"bytes,2,opt,name=saved,proto3" json:"saved,omitempty"`
-	Losses        []string               `protobuf:"bytes,3,rep,name=losses,proto3" json:"losses,omitempty"` // what damage had taken from the replaced state, in words
+	Losses        []string               `protobuf:"bytes,3,rep,name=losses,proto3" json:"losses,omitempty"`   // what damage had taken from the replaced state, in words
+	Exposed       []string               `protobuf:"bytes,4,rep,name=exposed,proto3" json:"exposed,omitempty"` // the objects of a bucket that the restore has made public again, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9103,6 +9112,13 @@ func (x *RestoreVersionResponse) GetSaved() *Version {
 func (x *RestoreVersionResponse) GetLosses() []string {
 	if x != nil {
 		return x.Losses
+	}
+	return nil
+}
+
+func (x *RestoreVersionResponse) GetExposed() []string {
+	if x != nil {
+		return x.Exposed
 	}
 	return nil
 }
@@ -10763,7 +10779,8 @@ type Grant struct {
 	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // dir, volume, fs, db
 	Owner         string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
 	User          string                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
-	Access        string                 `protobuf:"bytes,5,opt,name=access,proto3" json:"access,omitempty"` // read or write; none after a withdrawal
+	Access        string                 `protobuf:"bytes,5,opt,name=access,proto3" json:"access,omitempty"`    // read or write; none after a withdrawal
+	Trashed       bool                   `protobuf:"varint,6,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash, and the grant returns with it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10831,6 +10848,13 @@ func (x *Grant) GetAccess() string {
 		return x.Access
 	}
 	return ""
+}
+
+func (x *Grant) GetTrashed() bool {
+	if x != nil {
+		return x.Trashed
+	}
+	return false
 }
 
 type SetGrantRequest struct {
@@ -19591,13 +19615,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eprevious_level\x18\x01 \x01(\x05R\rpreviousLevel\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\x05R\x05level\"0\n" +
 	"\x15ResumeDeletionRequest\x12\x17\n" +
-	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"\xc0\x01\n" +
+	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"\xd8\x01\n" +
 	"\x16ResumeDeletionResponse\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12-\n" +
 	"\bproblems\x18\x02 \x03(\v2\x11.atoll.v1.ProblemR\bproblems\x12'\n" +
 	"\x03due\x18\x03 \x03(\v2\x15.atoll.v1.DueDeletionR\x03due\x12\x18\n" +
 	"\aomitted\x18\x04 \x01(\x05R\aomitted\x12\x1c\n" +
-	"\tunchecked\x18\x05 \x03(\tR\tunchecked\"\x97\x01\n" +
+	"\tunchecked\x18\x05 \x03(\tR\tunchecked\x12\x16\n" +
+	"\x06access\x18\x06 \x03(\tR\x06access\"\x97\x01\n" +
 	"\vDueDeletion\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -20256,11 +20281,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
 	"\x15RestoreVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06backup\x18\x02 \x01(\bR\x06backup\"\x86\x01\n" +
+	"\x06backup\x18\x02 \x01(\bR\x06backup\"\xa0\x01\n" +
 	"\x16RestoreVersionResponse\x12+\n" +
 	"\aversion\x18\x01 \x01(\v2\x11.atoll.v1.VersionR\aversion\x12'\n" +
 	"\x05saved\x18\x02 \x01(\v2\x11.atoll.v1.VersionR\x05saved\x12\x16\n" +
-	"\x06losses\x18\x03 \x03(\tR\x06losses\"\x9a\x02\n" +
+	"\x06losses\x18\x03 \x03(\tR\x06losses\x12\x18\n" +
+	"\aexposed\x18\x04 \x03(\tR\aexposed\"\x9a\x02\n" +
 	"\x13CloneVersionRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -20401,13 +20427,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x18\n" +
 	"\areplace\x18\x03 \x01(\bR\areplace\x12\x1d\n" +
 	"\n" +
-	"no_parents\x18\x04 \x01(\bR\tnoParents\"q\n" +
+	"no_parents\x18\x04 \x01(\bR\tnoParents\"\x8b\x01\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04user\x18\x04 \x01(\tR\x04user\x12\x16\n" +
-	"\x06access\x18\x05 \x01(\tR\x06access\"Q\n" +
+	"\x06access\x18\x05 \x01(\tR\x06access\x12\x18\n" +
+	"\atrashed\x18\x06 \x01(\bR\atrashed\"Q\n" +
 	"\x0fSetGrantRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x16\n" +

@@ -54,7 +54,11 @@ func (a *App) listGrants(ctx context.Context, c *api.Client, path string) error 
 	return client.ShowList(&a.App, r, r.Grants, func() {
 		var rows [][]string
 		for _, g := range r.Grants {
-			rows = append(rows, []string{g.Path, g.Kind, g.Owner, g.User, g.Access})
+			access := g.Access
+			if g.Trashed {
+				access += ", once it is restored from the trash"
+			}
+			rows = append(rows, []string{g.Path, g.Kind, g.Owner, g.User, access})
 		}
 		a.Table([]string{"PATH", "KIND", "OWNER", "USER", "ACCESS"}, rows)
 	})
@@ -74,9 +78,19 @@ func (a *App) setGrant(ctx context.Context, c *api.Client, r *atollv1.SetGrantRe
 			fmt.Fprintf(a.Out, "%s can %s %s\n", set.User, set.Access, set.Path)
 		}
 		for _, g := range list.GetGrants() {
-			if g.User == set.User && g.Access != set.Access && set.Access != "write" {
+			if g.User == set.User && g.Access != set.Access && set.Access != "write" && !g.Trashed {
 				a.Hint("%s can still %s it by the grant for the directory %s", g.User, g.Access, g.Path)
 			}
 		}
 	})
+}
+
+// hintGrants names the users who have access to a medium by a grant.
+func (a *App) hintGrants(ctx context.Context, c *api.Client, path string) {
+	list, _ := c.Names.ListGrants(ctx, &atollv1.ListGrantsRequest{Path: path}) // A failure costs only the hint.
+	for _, g := range list.GetGrants() {
+		if !g.Trashed {
+			a.Hint("%s can %s it again; \"atoll grant %s %[1]s none\" withdraws that", g.User, g.Access, g.Path)
+		}
+	}
 }

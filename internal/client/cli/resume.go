@@ -22,6 +22,7 @@ func (a *App) clusterResume() *cobra.Command {
 the trash and lifecycle rules delete nothing, while new versions and copies go
 on. Correct the settings, and then run this command.
 
+It lists the users, grants, access keys and public buckets, for you to check.
 It lists what the present settings do not keep, and asks if there is anything.
 Each rule or schedule deletes its part by the end of its next run. Status then
 stops reporting the restore.`,
@@ -71,6 +72,12 @@ func mediumProblems(r *atollv1.ResumeDeletionResponse) (list []*atollv1.Problem)
 func printDue(w io.Writer, verb string, r *atollv1.ResumeDeletionResponse, limit int) {
 	for _, p := range mediumProblems(r) {
 		fmt.Fprintln(w, client.Printable(p.Text))
+	}
+	if len(r.Access) > 0 {
+		fmt.Fprintln(w, "the restore may have brought back access that had ended; this is in force:")
+	}
+	for _, line := range r.Access {
+		fmt.Fprintln(w, " ", client.Printable(line))
 	}
 	shown := r.Due[:min(len(r.Due), limit)]
 	for _, d := range shown {

@@ -182,7 +182,10 @@ func (a *App) trashRestore() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "restored %s\n", r.Path) })
+				return a.Show(r, func() {
+					fmt.Fprintf(a.Out, "restored %s\n", r.Path)
+					a.hintGrants(ctx, c, r.Path)
+				})
 			})
 		},
 	}

@@ -512,6 +512,9 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 			for _, loss := range r.Losses {
 				a.Hint("the replaced state was damaged, and had lost %s", loss)
 			}
+			for _, line := range r.Exposed {
+				a.Hint("%s", line)
+			}
 			if v := r.Saved; v != nil {
 				a.Hint("undo with: %s %s@%s", cmd.CommandPath(), s.Name, versionName(v))
 			}

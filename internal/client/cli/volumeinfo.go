@@ -256,7 +256,7 @@ func (a *App) printState(v *atollv1.Volume) {
 	switch _, err := atoll.ParseMediumID(strings.Split(v.Parent, "@")[0]); {
 	case v.KeptBytes > 0:
 		a.line("kept", "%s of deleted parents, until it is flattened or deleted", a.Size(v.KeptBytes))
-	case v.Parent != "" && err == nil: // by its id: it has no name any more
+	case v.Parent != "" && err == nil && v.Granted == "": // by its id: it has no name any more
 		a.line("kept", "data shared with its removed parent; size not known yet")
 	}
 	a.lineIf("server", v.Server)

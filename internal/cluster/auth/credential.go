@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,13 +17,12 @@ var ErrAnonymous = fmt.Errorf("this server requires authentication: %w", atoll.E
 
 // Credential is what a gateway knows of its client. The zero Credential is anonymous.
 type Credential struct {
-	known       Principal
-	user        string
-	tls         *tls.ConnectionState
-	key         string
-	ownOnly     bool
-	untilRaised bool
-	onGrant     func(context.Context)
+	known   Principal
+	user    string
+	tls     *tls.ConnectionState
+	key     string
+	ownOnly bool
+	noted   *Right
 }
 
 // Trusted is the credential of a client that needs none: one on the server's Unix socket or on
@@ -60,24 +58,15 @@ func (c Credential) OwnOnly() Credential {
 	return c
 }
 
-// OnGrant has fn called whenever the credential is found to be a user's, with a context that ends
-// when that user loses the access. For trusted and known principals it is called only if they need
-// another user's grant.
-func (c Credential) OnGrant(fn func(access context.Context)) Credential {
-	c.onGrant = fn
+// Noting has Identify and Permit store in right what they allow, in place of what they have allowed before.
+func (c Credential) Noting(right *Right) Credential {
+	c.noted = right
 	return c
 }
 
-// UntilRaised also ends the access by a read grant when the user may have got a write grant. It is for a gateway
-// that serves a user's later connections with what it has opened before.
-func (c Credential) UntilRaised() Credential {
-	c.untilRaised = true
-	return c
-}
-
-func (l *Service) grant(c Credential, t terms) {
-	if c.onGrant != nil {
-		c.onGrant(l.lifetimes.of(t))
+func (c Credential) note(r Right) {
+	if c.noted != nil {
+		*c.noted = r
 	}
 }
 
@@ -99,38 +88,48 @@ func (l *Service) Identify(ctx context.Context, c Credential) (Principal, error)
 	}
 	u, err := l.cat.User(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
-		err = api.WithHint(fmt.Errorf("user %q does not exist: %w", name, atoll.ErrDenied), fmt.Sprintf("%q creates the user", "atoll user add "+name))
+		return Admit(name, nil)
 	}
 	if err != nil {
 		return Principal{}, err
 	}
 	account, _, _ := termsOf(u)
-	l.grant(c, account)
-	return PrincipalOf(u), nil
+	c.note(account.right())
+	return Admit(name, &u)
 }
 
-// Permit returns ErrDenied unless who, identified from c, may take an action on a medium.
-// what is the medium's kind in words. If a grant allows it, the HTTP request that ctx belongs to ends with that grant.
+// Permit returns ErrDenied unless who, identified from c, may take an action on a medium. what is the medium's kind
+// in words. The HTTP request that ctx belongs to, if any, holds that right until it has been served.
 func (l *Service) Permit(ctx context.Context, who Principal, c Credential, act Action, what string, rec catalog.Medium) error {
-	switch {
-	case c.ownOnly && who.Admin && rec.Owner != who.Name && cmp.Or(rec.Owner, catalog.Root) != catalog.Root:
-		return fmt.Errorf("%q belongs to user %q; rename it, or change its owner to %q: %w", rec.Name, rec.Owner, who.Name, atoll.ErrConflict)
-	case who.May(act, rec.Owner):
-		return nil
-	case c.key != "" && (act == Read || act == Write):
-		return l.permitKey(ctx, c, act, what, rec)
-	case who.Anonymous():
-		return ErrAnonymous
-	}
-	u, err := l.grantee(ctx, who)
+	right, err := l.findRight(ctx, who, c, act, what, rec)
 	if err != nil {
 		return err
 	}
-	u.Admin = false // The cluster's administrators are plain users at Curve's gateway.
-	_, granted := PrincipalOf(u).grantFor(MediumObject(rec))
-	if !granted || c.ownOnly {
-		return who.Check(act, what, rec.Name, rec.Owner)
+	c.note(right)
+	api.HoldForRequest(ctx, right, func(cut func()) func() { return l.Hold(right, cut) })
+	return nil
+}
+
+// findRight decides for Permit. It reads no record for an owner.
+func (l *Service) findRight(ctx context.Context, who Principal, c Credential, act Action, what string, rec catalog.Medium) (right Right, err error) {
+	switch {
+	case who.May(act, rec.Owner):
+	case c.key != "" && (act == Read || act == Write):
+		return l.keyRight(ctx, c.key, act, what, rec)
+	case who.Anonymous():
+		return right, ErrAnonymous
+	default:
+		if who, err = l.WithGrants(ctx, who); err != nil {
+			return right, err
+		}
 	}
-	account, _, _ := termsOf(u)
-	return l.permitGrantee(ctx, u, account, c, act, what, rec)
+	if c.noted != nil {
+		right = c.noted.terms.right()
+	}
+	anyMedium := who.Admin && !c.ownOnly
+	if !anyMedium && who.Dir == "" { // The keeper of a directory checks its own rules at each call.
+		right.user, right.ownOnly = who.Name, c.ownOnly
+		right = right.to(act, rec)
+	}
+	return right, who.decide(act, c.ownOnly, what, rec)
 }

@@ -7,8 +7,15 @@
 // and Curve's rules for directories are applied on top of it. MiMei's can give more than ownership
 // does, so it acts as a Principal that keeps its directory (Principal.Dir).
 //
-// Access that outlasts a request is bounded by a context (api.Grant, Credential.OnGrant), which
-// Service.ReviewGrants ends when the user is removed or demoted, has a new password or loses the grant.
+// Whatever keeps a Right beyond the moment of its authorization registers with Service.Hold: a connection, a
+// running request, a mount, a cached handle, a lock or a session. Service.Review decides each such right again, by
+// Admit and the rules that have allowed it, and ends its holder if it is lost. The contexts of api.Grant are
+// holders that a user's logins share.
+//
+//   - AU1: The first review after a holder registers checks it, so no change is missed that came after its authorization.
+//   - AU2: A holder is judged only by records that were read after it registered.
+//   - AU3: A record that cannot be read ends nothing, and is read again by the next review.
+//   - AU4: Every holder is checked again and again, whether or not a watch reports a change. A watch only hastens that.
 //
 // Users are records of the catalog. Hashing a password takes 19 MiB, so all of it goes
 // through a few slots, and a password that was right is remembered as a keyed hash.

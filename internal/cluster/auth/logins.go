@@ -20,7 +20,7 @@ type Service struct {
 	Keys Keys
 
 	lifetimes lifetimes
-	users     func(context.Context) ([]catalog.User, error)
+	holders   *holders
 
 	cat      *catalog.Catalog
 	identity *pki.Identity
@@ -46,7 +46,7 @@ const (
 // New checks passwords against the users in cat, and certificates against the CAs of identity.
 func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
 	l := &Service{cat: cat, identity: identity, hash: make(chan struct{}, MaxHashing)}
-	l.users, l.lifetimes.by = cat.Users, map[terms]lifetime{}
+	l.holders, l.lifetimes.by = newHolders(cat), map[terms]context.Context{}
 	rand.Read(l.key[:])
 	l.mu.verified = map[string]login{}
 	return l

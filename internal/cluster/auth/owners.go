@@ -20,6 +20,9 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 	if err == nil {
 		err = l.Verify(ctx, u, password)
 	}
+	if err == nil {
+		_, err = Admit(name, &u)
+	}
 	if errors.Is(err, atoll.ErrDenied) {
 		err = wrong
 	}
@@ -32,6 +35,9 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 // Now implements api.Rights.
 func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
 	u, err := l.cat.User(ctx, name)
+	if err == nil {
+		_, err = Admit(name, &u)
+	}
 	if err != nil {
 		return api.Caller{}, "", err
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -80,33 +79,8 @@ func (l *Service) grantee(ctx context.Context, who Principal) (catalog.User, err
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		return catalog.User{}, nil
 	}
+	if now, refusal := Admit(who.Name, &u); refusal != nil || now.Viewer {
+		return catalog.User{}, err
+	}
 	return u, err
-}
-
-// permitGrantee is Permit for a user who has a grant for the medium. The access lasts while the user meets t and keeps that grant.
-func (l *Service) permitGrantee(ctx context.Context, u catalog.User, t terms, c Credential, act Action, what string, rec catalog.Medium) error {
-	who, object := PrincipalOf(u), MediumObject(rec)
-	switch {
-	case who.Can(act, object):
-	case act == Write:
-		return api.WithHint(fmt.Errorf("change %s %q: %w", what, rec.Name, ErrReadGrant), "ask its owner for write access")
-	default:
-		return who.Check(act, what, rec.Name, rec.Owner)
-	}
-	t.grant, _ = who.grantFor(object)
-	if c.untilRaised && !t.grant.Write {
-		t.untilRaised, t.writeGrants = true, countWriteGrants(u, t.grant.Owner)
-	}
-	l.grant(c, t)
-	api.CloseAfter(ctx, l.lifetimes.of(t))
-	return nil
-}
-
-func countWriteGrants(u catalog.User, owner string) (n int) {
-	for _, g := range u.Grants {
-		if g.Write && g.Owner == owner {
-			n++
-		}
-	}
-	return n
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,9 +16,13 @@ import (
 
 // BindKeys replaces the keys in a volume's addresses by keys that last only as long as the caller's grant. The primary
 // cannot issue those, because a forwarded call does not name its user. Root's token and names without a record keep
-// plain keys, and so does every owner while some server does not support bound keys. A grantee never gets a plain key.
+// plain keys, and so does every owner while some server does not support bound keys. A grantee never gets a plain key,
+// nor the server's socket, whose clients may do everything.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
 	owns := FromCaller(who).May(Manage, v.Owner)
+	if !owns {
+		RemoveSockets(v)
+	}
 	for i, address := range v.Urls {
 		at := strings.LastIndex(address, "@@") + len("@@")
 		hasKey := at >= len("@@") && IsKey(address[at:])
@@ -67,28 +72,24 @@ func (l *Service) callersStamp(ctx context.Context, who api.Caller) (string, err
 	return stampOf(u), err
 }
 
-// permitKey is Permit for a credential's key: a plain one, or that of a user who may still take the action.
-func (l *Service) permitKey(ctx context.Context, c Credential, act Action, what string, rec catalog.Medium) error {
+// keyRight is findRight for a volume's key: a plain one, or that of a user who may still take the action.
+func (l *Service) keyRight(ctx context.Context, key string, act Action, what string, rec catalog.Medium) (Right, error) {
 	now := time.Now()
-	if l.Keys.opens(rec, c.key, now, "") {
-		return nil
+	if l.Keys.opens(rec, key, now, "") {
+		return Right{}.to(act, rec), nil
 	}
-	users, err := l.users(ctx)
+	users, err := l.cat.Users(ctx)
 	if err != nil {
-		return err
+		return Right{}, err
 	}
 	for _, u := range users {
-		if !PrincipalOf(u).Can(Read, MediumObject(rec)) || !l.Keys.opens(rec, c.key, now, stampOf(u)) {
-			continue
+		who, err := Admit(u.Name, &u)
+		if err == nil && who.Can(Read, MediumObject(rec)) && l.Keys.opens(rec, key, now, stampOf(u)) {
+			_, _, attachments := termsOf(u)
+			return attachments.right().to(act, rec), who.decide(act, false, what, rec)
 		}
-		_, _, attachments := termsOf(u)
-		if !PrincipalOf(u).May(act, rec.Owner) {
-			return l.permitGrantee(ctx, u, attachments, c, act, what, rec)
-		}
-		l.grant(c, attachments)
-		return nil
 	}
-	return api.WithHint(fmt.Errorf("the key was revoked, has expired or is not for %s %q: %w", what, rec.Name, atoll.ErrDenied),
+	return Right{}, api.WithHint(fmt.Errorf("the key was revoked, has expired or is not for %s %q: %w", what, rec.Name, atoll.ErrDenied),
 		fmt.Sprintf("%q prints a URL with a new key", "atoll volume url "+rec.Name))
 }
 
@@ -96,5 +97,17 @@ func (l *Service) permitKey(ctx context.Context, c Credential, act Action, what 
 func RemoveKeys(v *atollv1.Volume) {
 	for i, address := range v.Urls {
 		v.Urls[i], _, _ = strings.Cut(address, "@@")
+	}
+}
+
+// RemoveSockets takes those of a volume's addresses away at which the server trusts every client.
+func RemoveSockets(v *atollv1.Volume) {
+	v.Urls = slices.DeleteFunc(v.Urls, func(address string) bool { return strings.HasPrefix(address, "nbd+unix:") })
+}
+
+// PreferKeys puts a volume's address with a key first. A connection to the socket would not end with the caller's access.
+func PreferKeys(v *atollv1.Volume) {
+	if i := slices.IndexFunc(v.Urls, func(address string) bool { return strings.Contains(address, "@@") }); i > 0 {
+		v.Urls[0], v.Urls[i] = v.Urls[i], v.Urls[0]
 	}
 }

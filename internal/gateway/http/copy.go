@@ -99,6 +99,7 @@ type transfer struct {
 	labels    bool // The copies get their S3 labels.
 	exact     bool // The copies have no ACL that their originals lack, as after a move or a restore.
 	restoring bool
+	private   bool // The restored file replaces an object that is not public by its ACL.
 	source    source
 	made      map[uint64]uint64 // copies of files with several names
 }
@@ -117,6 +118,7 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 	if p.got && p.attr.IsDir() {
 		return directoryInTheWay(p.name)
 	}
+	defer t.keepPrivate(p)()
 	name := p.name
 	if p.got {
 		name = hidden()

@@ -29,10 +29,20 @@ func (t *transfer) label(ino uint64, o fs.Object) error {
 	if !t.labels || ino == fs.Root {
 		return nil
 	}
-	if !t.restoring && t.from.CopyLabel != nil {
+	if (!t.restoring || t.private) && t.from.CopyLabel != nil {
 		o.Label = t.from.CopyLabel(o.Label)
 	}
 	return t.to.c.RestoreObject(ino, o)
+}
+
+// keepPrivate has the next file that is restored stay private, if the one that it replaces is. Call done afterwards.
+func (t *transfer) keepPrivate(current place) (done func()) {
+	was := t.private
+	if t.restoring && current.got && !current.attr.IsDir() && t.from.CopyLabel != nil {
+		o, err := t.to.c.Object(current.attr.Ino)
+		t.private = err != nil || t.from.CopyLabel(o.Label) == o.Label
+	}
+	return func() { t.private = was }
 }
 
 // dirAttributes gives a directory the attributes and the label of a. It becomes implicit only if it is prunable.

@@ -159,6 +159,7 @@ func (r *restorer) draft(a *fs.Attr, current, p place) error {
 		return err
 	}
 	if !current.attr.IsDir() {
+		defer r.keepPrivate(current)()
 		return r.one(a, p)
 	}
 	if !a.IsDir() {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -18,8 +19,6 @@ type Backend interface {
 	Login(ctx context.Context, name, password string) (User, error)
 	// User finds a user by name; ErrNotExist.
 	User(ctx context.Context, name string) (User, error)
-	// Users returns all, by name.
-	Users(ctx context.Context) (map[string]User, error)
 	// Register makes a user; ErrExist.
 	Register(ctx context.Context, name, password string) error
 
@@ -72,6 +71,8 @@ type User struct {
 	Mark string
 	// Grants are those that the user has got from the owners of media outside MiMei's directory.
 	Grants []catalog.Grant
+	// Right is what a session of the user holds.
+	Right auth.Right
 }
 
 // Medium is a medium that is there, or is to be made.

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/clock"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 )
 
 const (
@@ -26,8 +27,6 @@ const (
 	slowTimeout = 6 * time.Hour
 	// followPeriod is how often media of other clusters are fetched again.
 	followPeriod = time.Hour
-	// usersPeriod is how often sessions are compared with their users.
-	usersPeriod = 2 * time.Second
 	// maxSessions bounds all sessions, maxOwn those of a user and those of all guests
 	// together, maxHandles the handles of a session and those of all guests together.
 	maxSessions = 100_000
@@ -51,6 +50,8 @@ type Options struct {
 	// AnyLocked reports whether Backend.Lock has locked a medium that is open here. If no
 	// server has the sessions then, this one takes them to recover the import. It may be nil.
 	AnyLocked func() bool
+	// Hold is auth.Service.Hold. If it is nil, no session ends with its user's access.
+	Hold func(right auth.Right, end func()) (release func())
 	// Clock says when unused files may be deleted. Nil stands for the machine's.
 	Clock *clock.Clock
 	Log   *slog.Logger
@@ -59,6 +60,7 @@ type Options struct {
 // Service answers the calls of MiMei. All methods may be called concurrently.
 type Service struct {
 	backend   Backend
+	hold      func(auth.Right, func()) func()
 	idle      time.Duration
 	clock     *clock.Clock
 	log       *slog.Logger
@@ -101,7 +103,7 @@ type Service struct {
 
 // Open starts a service. It makes nothing in the cluster before somebody calls.
 func Open(o Options) *Service {
-	s := &Service{backend: o.Backend, idle: o.Idle, log: o.Log, quit: make(chan struct{}), keeping: semaphore.NewWeighted(allKeepers)}
+	s := &Service{backend: o.Backend, hold: o.Hold, idle: o.Idle, log: o.Log, quit: make(chan struct{}), keeping: semaphore.NewWeighted(allKeepers)}
 	s.dropping = semaphore.NewWeighted(allKeepers)
 	if s.idle == 0 {
 		s.idle = time.Hour
@@ -127,7 +129,6 @@ func Open(o Options) *Service {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
-	s.wg.Go(func() { s.followUsers(ctx) })
 	s.wg.Go(func() { s.follow(ctx, followPeriod) })
 	s.wg.Go(func() { s.recoverImports(ctx, o.AnyLocked) })
 	return s

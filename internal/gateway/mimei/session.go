@@ -9,7 +9,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
@@ -25,6 +24,7 @@ type session struct {
 	used          atomic.Int64 // when, in ns since 1970
 
 	handles map[string]*handle // guarded by Service.mu
+	release func()             // It ends the hold on the user's right, and may be nil. Service.mu guards it.
 }
 
 // session finds the session of an id, or of a handle; "" is the guest's.
@@ -95,6 +95,9 @@ func (s *Service) begin(x *session) (*mimei.LoginReply, error) {
 		s.mu.byUser[x.uid] = map[string]*session{}
 	}
 	s.mu.sessions[x.id], s.mu.byUser[x.uid][x.id] = x, x
+	if s.hold != nil {
+		x.release = s.hold(x.user.Right, func() { s.endSession(context.Background(), x) })
+	}
 	s.mu.Unlock()
 	if old != nil {
 		s.endSession(context.Background(), old)
@@ -121,6 +124,9 @@ func takeIdle[T any](all map[string]*T, used func(*T) int64) (oldest *T) {
 // endSession ends a session with all its handles.
 func (s *Service) endSession(ctx context.Context, x *session) {
 	s.mu.Lock()
+	if x.release != nil {
+		x.release()
+	}
 	delete(s.mu.sessions, x.id)
 	if delete(s.mu.byUser[x.uid], x.id); len(s.mu.byUser[x.uid]) == 0 {
 		delete(s.mu.byUser, x.uid)
@@ -133,41 +139,6 @@ func (s *Service) endSession(ctx context.Context, x *session) {
 	for _, h := range all {
 		s.endHandle(ctx, h)
 	}
-}
-
-// followUsers ends the sessions of users who have changed.
-func (s *Service) followUsers(ctx context.Context) {
-	for range retry.Every(ctx, usersPeriod) {
-		if err := s.dismiss(ctx); err != nil && ctx.Err() == nil {
-			s.log.DebugContext(ctx, "users of sessions not looked at; trying again", "err", err)
-		}
-	}
-}
-
-// dismiss ends the sessions of users who are gone, have another password, or are
-// administrators no more.
-func (s *Service) dismiss(ctx context.Context) error {
-	var all []*session // first, so that none is newer than what is known of its user
-	s.mu.Lock()
-	for _, x := range s.mu.sessions {
-		if !x.guest {
-			all = append(all, x)
-		}
-	}
-	s.mu.Unlock()
-	if len(all) == 0 {
-		return nil
-	}
-	users, err := s.backend.Users(ctx)
-	if err != nil {
-		return err
-	}
-	for _, x := range all {
-		if u, there := users[x.name]; !there || u.Mark != x.user.Mark || x.user.Admin && !u.Admin {
-			s.endSession(ctx, x)
-		}
-	}
-	return nil
 }
 
 // Login begins a session: of a guest, with a passport, or with name and password,

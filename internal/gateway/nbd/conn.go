@@ -105,7 +105,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		peer.TLS, c.tls, c.raw, c.nc = &state, true, newSocket(tc.NetConn()), tc
 		c.mu.tls, c.clients = true, &s.forwarded
 	}
-	peer.Left, peer.CloseAfter = c.raw.left, c.closeAfter
+	peer.Left, peer.Hold = c.raw.left, c.hold
 	if a := nc.RemoteAddr(); a != nil {
 		c.peer = a.Network() + ":" + a.String()
 	}

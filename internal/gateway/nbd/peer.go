@@ -16,8 +16,8 @@ type Peer struct {
 	// Left reports whether it has hung up. What it wanted is not to be begun anew then: it
 	// may have come again elsewhere, and written something else.
 	Left func() bool
-	// CloseAfter has the connection closed when a context ends.
-	CloseAfter func(context.Context)
+	// Hold calls hold with a function that closes the connection, and release once that has ended.
+	Hold func(hold func(hangup func()) (release func()))
 }
 
 type peerKey struct{}
@@ -43,10 +43,9 @@ func (c *conn) hangup() {
 	}
 }
 
-// closeAfter implements Peer.CloseAfter.
-func (c *conn) closeAfter(ctx context.Context) {
-	stop := context.AfterFunc(ctx, c.hangup)
-	context.AfterFunc(c.ctx, func() { stop() })
+// hold implements Peer.Hold.
+func (c *conn) hold(hold func(hangup func()) (release func())) {
+	context.AfterFunc(c.ctx, hold(c.hangup))
 }
 
 // peerOf describes a connection that was just accepted.

@@ -23,6 +23,21 @@ func (s *Server) watchAccess(as alias, o *opened) {
 	}
 }
 
+// watchRemoteAccess closes the connection if its user loses access before life, which is that of its session at a
+// primary, ends. A primary of an older release does not notice every loss.
+func (c *conn) watchRemoteAccess(life context.Context, primary *Elsewhere) {
+	if primary.Hold == nil {
+		return
+	}
+	context.AfterFunc(life, primary.Hold(func() {
+		c.l.post(func() {
+			if life.Err() == nil {
+				c.close()
+			}
+		})
+	}))
+}
+
 // revoke drops an entry, unless it has been replaced, and disconnects those who use it.
 func (s *Server) revoke(as alias, o *opened) {
 	key := s.key(as.user, as.name)

@@ -445,6 +445,7 @@ func (c *conn) goFar(create bool, again func(), fail func(error)) {
 			}
 			if c.far = f; f != nil {
 				c.db = nil
+				c.watchRemoteAccess(life, f.primary)
 			}
 			if f != nil && c.tracker != nil {
 				c.tracker.receiveRemote(life, f)

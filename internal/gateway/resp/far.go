@@ -34,6 +34,8 @@ type Elsewhere struct {
 	// Server names that server, and changes when it restarts. Sessions with the same Server share one
 	// connection. If it is empty, each has its own.
 	Server string
+	// Hold, if not nil, calls end if the user loses the permissions with which the database was found, until release.
+	Hold func(end func()) (release func())
 
 	local *Server // local replaces Connect for a server in this process.
 }

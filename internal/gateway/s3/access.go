@@ -23,7 +23,7 @@ func (q *request) authorize() error {
 	switch q.unreadable = nil; {
 	case err == nil || !op.public:
 		return err
-	case b.isPublic(op.scope, subject):
+	case q.mayRead(b, op.scope, subject):
 		return nil
 	case op.scope == objectScope && b.isPublic(listScope, subject):
 		q.unreadable = err
@@ -56,18 +56,15 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 	return nil
 }
 
-// mayUse reports whether the user of the request's key may read or write a bucket's objects. If a
-// grant allows it, the request ends with that grant.
+// mayUse reports whether the user of the request's key may read or write a bucket's objects. If so, the request
+// ends when that is no longer so.
 func (q *request) mayUse(b Bucket, write bool) bool {
-	if q.Backend.May(q.key, b.Owner) {
-		return true
-	}
-	use := grantUse{b.Name, b.Owner, b.ID, write}
-	if !use.allowedTo(q.key) {
-		return false
-	}
-	q.grants.add(use)
-	return true
+	return q.relyOn(b, reliance{write: write})
+}
+
+// mayRead is Bucket.isPublic for a request that then ends with the policy.
+func (q *request) mayRead(b Bucket, s scope, subject string) bool {
+	return q.relyOn(b, reliance{by: byPolicy, scope: s, subject: subject})
 }
 
 // limitedToObjects reports whether the key's limit forbids it to read, or to write, a bucket's rules.

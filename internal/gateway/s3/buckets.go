@@ -22,6 +22,9 @@ const (
 // ErrHasVersions is what Visit.Delete returns for a bucket with versions, which S3 clients neither list nor delete.
 var ErrHasVersions = refuse(409, "BucketNotEmpty", `The bucket has versions, which would be deleted with it. "atoll versions" lists them.`)
 
+// ErrNameOfDatabases is what Backend.Create returns for a name that the user's numbered databases have.
+var ErrNameOfDatabases = refuse(409, "BucketAlreadyExists", "The directory for the user's numbered Redis databases has this name. Choose another name than the user's.")
+
 // Rules are what S3 clients have set for a bucket. label.go describes their stored form.
 type Rules struct {
 	Policy    string          `json:"policy,omitempty"`

@@ -48,7 +48,7 @@ func (q *request) openSource(want *span) (src source, err error) {
 		return src, err
 	}
 	denied := q.permit(b, objectScope, false, key)
-	if denied != nil && !b.isPublic(objectScope, key) {
+	if denied != nil && !q.mayRead(b, objectScope, key) {
 		return src, denied
 	}
 	visit, shares := Visit{Files: q.store.Client, Leave: func(bool) {}}, b.ID == q.bucket.ID && b.Version == ""

@@ -109,6 +109,9 @@ type Options struct {
 	LongestLock func() time.Duration
 	// Clock dates retentions. Nil stands for the machine's.
 	Clock *clock.Clock
+	// Hold, unless nil, calls end with the error of check once that refuses a key and a bucket as they are then, unless
+	// release was called before. key is nil for an anonymous client, and check gets nil for a key that has ended.
+	Hold func(key *Key, b Bucket, check func(*Key, Bucket) error, end func(error)) (release func())
 	// Note, unless nil, records an event about a bucket.
 	Note func(ctx context.Context, bucket, text string)
 }
@@ -117,7 +120,7 @@ type Options struct {
 type Gateway struct {
 	Options
 	metrics *metrics
-	recheck time.Duration // A running request looks its key up this often.
+	grace   time.Duration // A request that has lost its right may take this long to send the refusal.
 }
 
 // New returns a gateway. It holds nothing between requests.
@@ -126,7 +129,7 @@ func New(o Options) *Gateway {
 	if o.LongestLock == nil {
 		o.LongestLock = func() time.Duration { return 0 }
 	}
-	return &Gateway{Options: o, metrics: newMetrics(), recheck: time.Second}
+	return &Gateway{Options: o, metrics: newMetrics(), grace: time.Second}
 }
 
 // ServeHTTP answers a client.
@@ -150,7 +153,7 @@ func (q *request) serve() {
 	case q.op.name == "Health":
 		err = q.op.do(q)
 	default:
-		err = q.whileKeyHolds(q.tryThroughTakeover)
+		err = q.whileAllowed(q.tryThroughTakeover)
 	}
 	if err == errAccessDenied && q.op.name == "Preflight" {
 		err = q.defaultPreflight()

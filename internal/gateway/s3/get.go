@@ -103,7 +103,7 @@ func (q *request) getObject() error {
 		return err
 	}
 	defer q.store.release(o.Ino)
-	if q.unreadable != nil && !q.bucket.isPublicByACL(o) {
+	if q.unreadable != nil && !q.mayReadByACL(o) {
 		return q.unreadable
 	}
 	return q.sendObject(o)

@@ -180,9 +180,9 @@ func TestKeyEndsDuringTheBody(t *testing.T) {
 // stalledClient has its key revoked at the first write, which then waits for a deadline that has passed.
 type stalledClient struct {
 	http.ResponseWriter
-	revoked *atomic.Bool
-	once    sync.Once
-	cut     chan struct{}
+	revoke func()
+	once   sync.Once
+	cut    chan struct{}
 }
 
 func (c *stalledClient) SetWriteDeadline(at time.Time) error {
@@ -193,7 +193,7 @@ func (c *stalledClient) SetWriteDeadline(at time.Time) error {
 }
 
 func (c *stalledClient) Write(p []byte) (int, error) {
-	c.revoked.Store(true)
+	c.revoke()
 	select {
 	case <-c.cut:
 		return 0, os.ErrDeadlineExceeded
@@ -205,13 +205,18 @@ func (c *stalledClient) Write(p []byte) (int, error) {
 func TestKeyEndsDuringADownload(t *testing.T) {
 	g := newGuarded(t)
 	g.want(200, "", requestOf("alice", "PUT", "/alice/k", "content"))
-	g.gateway.recheck = time.Millisecond
+	var revoke func()
+	g.gateway.grace = time.Millisecond
+	g.gateway.Hold = func(_ *Key, b Bucket, check func(*Key, Bucket) error, end func(error)) func() {
+		revoke = func() { end(check(nil, b)) }
+		return func() {}
+	}
 	defer func() {
 		if got := recover(); got != http.ErrAbortHandler {
 			t.Errorf("the download was not cut off: %v", got)
 		}
 	}()
-	g.gateway.ServeHTTP(&stalledClient{ResponseWriter: httptest.NewRecorder(), revoked: &g.revoked, cut: make(chan struct{})}, requestOf("alice", "GET", "/alice/k", ""))
+	g.gateway.ServeHTTP(&stalledClient{ResponseWriter: httptest.NewRecorder(), revoke: func() { revoke() }, cut: make(chan struct{})}, requestOf("alice", "GET", "/alice/k", ""))
 }
 
 func TestUnlistedContentKeepsABucket(t *testing.T) {

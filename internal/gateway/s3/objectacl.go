@@ -11,7 +11,12 @@ import (
 func (b Bucket) allowsPublicObjects() bool { return b.Version == "" && b.Rules.allowsPublicObjects() }
 
 func (b Bucket) isPublicByACL(o object) bool {
-	return b.allowsPublicObjects() && slices.Contains(o.headers, pair{headerACL, aclPublic})
+	return b.allowsPublicObjects() && o.hasPublicACL()
+}
+
+// mayReadByACL is isPublicByACL for a request that then ends when the bucket allows no public objects.
+func (q *request) mayReadByACL(o object) bool {
+	return q.bucket.isPublicByACL(o) && q.relyOn(q.bucket, reliance{by: byACL})
 }
 
 // checkObjectACL refuses an ACL that the request's object cannot get.

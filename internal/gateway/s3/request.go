@@ -53,7 +53,7 @@ type request struct {
 	spoke     time.Time
 	sent      int64
 
-	grants grantUses // confirmKey checks these again.
+	rights heldRights
 }
 
 func (g *Gateway) newRequest(w http.ResponseWriter, r *http.Request, peer bool) *request {

@@ -87,8 +87,8 @@ type Local struct {
 // Versions and copies are always opened here, and so is a mirrored medium: as its current version, whatever
 // the action. Its Local has no Handle.
 //
-// Nothing is opened, and no other server is asked, for a client that is refused. A gateway
-// learns by Credential.OnGrant that the permission was withdrawn. With auth.Read, it must refuse writes itself.
+// Nothing is opened, and no other server is asked, for a client that is refused. A gateway that
+// keeps the result beyond an HTTP request must hold its right (Credential.Noting). With auth.Read, it must refuse writes itself.
 func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
 	if name, ok := atoll.ParseCopyName(r.Name); ok {
 		local, err := rt.openCopy(ctx, name, r)

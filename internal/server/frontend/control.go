@@ -118,7 +118,11 @@ func (c *Control) Volume(ctx context.Context, name string, open bool) (*atollv1.
 		if err != nil {
 			return nil, err
 		}
-		return v, c.b.BindKeys(ctx, c.caller(ctx), v)
+		err = c.b.BindKeys(ctx, c.caller(ctx), v)
+		if !c.caller(ctx).Root {
+			auth.PreferKeys(v)
+		}
+		return v, err
 	})
 }
 

@@ -213,7 +213,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	defer b.opts.Stats.Timed(kind, "create")()
 	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
 	if err != nil {
-		return nil, naming.Named(naming.Taken("create "+naming.KindName(kind), r.Name, err), m)
+		return nil, b.explainHomeConflict(ctx, m, naming.Named(naming.Taken("create "+naming.KindName(kind), r.Name, err), m))
 	}
 	return b.describe(rec), nil
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -44,7 +45,31 @@ func (r rights) accessTo(ctx context.Context, path, id, owner string) (string, e
 }
 
 func (r rights) markVolume(ctx context.Context, v *atollv1.Volume) (err error) {
-	v.Granted, err = r.accessTo(ctx, v.Name, v.Id, v.Owner)
+	if v.Granted, err = r.accessTo(ctx, v.Name, v.Id, v.Owner); err != nil || v.Parent == "" {
+		return err
+	}
+	return r.hideParent(ctx, v)
+}
+
+// hideParent names a clone's parent by its ID, as lists do, unless the user may read the parent.
+func (r rights) hideParent(ctx context.Context, v *atollv1.Volume) error {
+	id, err := atoll.ParseMediumID(v.Id)
+	if err != nil {
+		return err
+	}
+	clone, err := r.b.cat.Medium(ctx, id)
+	if err != nil || clone.Parent == nil { // It was removed or flattened meanwhile.
+		v.Parent = ""
+		return unlessMissing(err)
+	}
+	parent, err := r.b.cat.Medium(ctx, clone.Parent.Medium)
+	if unlessMissing(err) != nil {
+		return err
+	}
+	who, err := r.b.logins.WithGrants(ctx, r.principal())
+	if !who.Can(auth.Read, auth.MediumObject(parent)) && !who.Keeps(parent.Name) {
+		v.Parent = fmt.Sprintf("%v@%d", clone.Parent.Medium, clone.Parent.Version)
+	}
 	return err
 }
 
@@ -61,6 +86,7 @@ func (r rights) filterVolumes(ctx context.Context, list *[]*atollv1.Volume) erro
 			return false
 		}
 		auth.RemoveKeys(v) // Keys in lists are not bound to the caller.
+		auth.RemoveSockets(v)
 		v.Granted = grantedAccess(who, v.Name, v.Id, v.Owner)
 		return v.Granted == ""
 	})
@@ -87,7 +113,7 @@ func (r rights) directoriesAboveGrants(ctx context.Context) (auth.Principal, map
 	grants, err := r.b.describeGrants(ctx, []catalog.User{{Grants: who.Grants}})
 	above := map[string]bool{}
 	for _, g := range grants {
-		for dir := catalog.ParentPath(g.Path); dir != ""; dir = catalog.ParentPath(dir) {
+		for dir := catalog.ParentPath(g.Path); dir != "" && !g.Trashed; dir = catalog.ParentPath(dir) {
 			above[dir] = true
 		}
 	}

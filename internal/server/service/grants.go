@@ -27,10 +27,6 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 	if !slices.Contains([]string{accessNone, accessRead, accessWrite}, r.Access) {
 		return nil, fmt.Errorf("access %.40q: want read, write or none: %w", r.Access, atoll.ErrInvalid)
 	}
-	e, err := b.findToGrant(ctx, r.Path)
-	if err != nil {
-		return nil, err
-	}
 	u, err := b.cat.User(ctx, r.User)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, `an administrator creates users with "atoll user add"`)
@@ -38,23 +34,60 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 	if err != nil {
 		return nil, err
 	}
-	g := grantOn(e)
-	g.Write = r.Access == accessWrite
+	change := b.giveGrant
 	if r.Access == accessNone {
-		err = b.cat.WithdrawGrants(ctx, []catalog.User{u}, g.SameTarget)
-	} else if err = checkGrantee(u, e.Path, g.Owner); err == nil {
-		err = b.cat.SetGrant(ctx, u, g)
+		change = b.withdrawGrant
 	}
+	out, err := change(ctx, u, r)
 	if err != nil {
 		return nil, err
 	}
 	// Access keys are cached with their user's grants. The change needs its event even if the caller leaves now.
 	_ = retry.Sleep(ctx, atoll.S3RevokeWait)
-	out := &atollv1.Grant{Path: e.Path, Kind: "dir", Owner: g.Owner, User: u.Name, Access: r.Access}
-	if e.Medium != nil {
-		out.Kind = string(e.Medium.Kind)
-	}
 	return out, nil
+}
+
+func (b *Backend) giveGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+	e, err := b.findToGrant(ctx, r.Path)
+	if err != nil {
+		return nil, err
+	}
+	g := grantOn(e)
+	g.Write = r.Access == accessWrite
+	if err := checkGrantee(u, e.Path, g.Owner); err != nil {
+		return nil, err
+	}
+	return grantMessage(e, r), b.cat.SetGrant(ctx, u, g)
+}
+
+// withdrawGrant withdraws a user's grants for what has a path, and for the media that went to the trash from there.
+func (b *Backend) withdrawGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+	targets, err := b.trashedGrants(ctx, grantor(ctx), u, r.Path)
+	if err != nil {
+		return nil, err
+	}
+	e, err := b.findToGrant(ctx, r.Path)
+	switch {
+	case err == nil:
+		targets = append(targets, grantOn(e))
+	case len(targets) > 0 && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied)):
+		var m catalog.Medium
+		m, err = b.cat.Medium(ctx, targets[0].Medium)
+		e = catalog.Entry{Path: r.Path, Medium: &m}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return grantMessage(e, r), b.cat.WithdrawGrants(ctx, []catalog.User{u}, func(g catalog.Grant) bool { return slices.ContainsFunc(targets, g.SameTarget) })
+}
+
+// grantMessage describes the grant that a request has set for an entry.
+func grantMessage(e catalog.Entry, r *atollv1.SetGrantRequest) *atollv1.Grant {
+	out := &atollv1.Grant{Path: e.Path, Kind: "dir", Owner: grantOn(e).Owner, User: r.User, Access: r.Access}
+	if e.Medium != nil {
+		out.Kind, out.Trashed = string(e.Medium.Kind), e.Medium.State == catalog.MediumTrashed
+	}
+	return out
 }
 
 // findToGrant returns the entry of a path. It checks the owner again, because the path may have
@@ -64,8 +97,7 @@ func (b *Backend) findToGrant(ctx context.Context, path string) (catalog.Entry, 
 		return catalog.Entry{}, fmt.Errorf("a grant needs a medium, or a directory below the top: %w", atoll.ErrInvalid)
 	}
 	e, err := b.cat.Entry(ctx, path)
-	who := auth.Caller(ctx)
-	if err == nil && !who.Anonymous() && !who.Admin { // Calls within the process have no caller.
+	if who := grantor(ctx); err == nil && !who.Admin {
 		err = rights{b, who.Name, who.Dir}.ownEntry(e)
 	}
 	return e, err
@@ -101,22 +133,37 @@ func checkGrantee(u catalog.User, path, owner string) error {
 
 // ListGrants implements api.Names.
 func (b *Backend) ListGrants(ctx context.Context, r *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
-	e, err := b.cat.Entry(ctx, r.Path)
-	if err != nil {
-		return nil, err
+	e, missing := b.cat.Entry(ctx, r.Path)
+	if missing != nil && !errors.Is(missing, atoll.ErrNotExist) {
+		return nil, missing
 	}
 	users, err := b.cat.Users(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for i, u := range users {
-		users[i].Grants = slices.DeleteFunc(u.Grants, func(g catalog.Grant) bool { return r.Path != "" && !entryObject(e).CoveredBy(g) })
-	}
 	grants, err := b.describeGrants(ctx, users)
-	return &atollv1.ListGrantsResponse{Grants: grants}, err
+	if err != nil || r.Path == "" {
+		return &atollv1.ListGrantsResponse{Grants: grants}, err
+	}
+	who := grantor(ctx)
+	grants = slices.DeleteFunc(grants, func(g *atollv1.Grant) bool {
+		switch {
+		case g.Trashed:
+			return g.Path != r.Path || !who.May(auth.Manage, g.Owner)
+		case missing != nil:
+			return true
+		case g.Kind == "dir":
+			return !entryObject(e).CoveredBy(catalog.Grant{Directory: g.Path, Owner: g.Owner})
+		}
+		return g.Path != e.Path
+	})
+	if len(grants) == 0 && missing != nil {
+		return nil, missing
+	}
+	return &atollv1.ListGrantsResponse{Grants: grants}, nil
 }
 
-// describeGrants returns those grants of some users that are in force, ordered by path and user.
+// describeGrants returns those grants of some users that are in force or would return from the trash, ordered by path and user.
 func (b *Backend) describeGrants(ctx context.Context, users []catalog.User) (list []*atollv1.Grant, err error) {
 	var all []catalog.Grant
 	for _, u := range users {
@@ -133,8 +180,8 @@ func (b *Backend) describeGrants(ctx context.Context, users []catalog.User) (lis
 				out.Access = accessWrite
 			}
 			m := media[g.Medium]
-			if auth.MediumObject(m).CoveredBy(g) {
-				out.Path, out.Kind = m.Name, string(m.Kind)
+			if (auth.Object{ID: m.ID, Owner: m.Owner}).CoveredBy(g) {
+				out.Path, out.Kind, out.Trashed = m.Name, string(m.Kind), m.State == catalog.MediumTrashed
 			}
 			if out.Path != "" {
 				list = append(list, out)
@@ -190,7 +237,11 @@ func grantEvent(g *atollv1.Grant) catalog.Event {
 }
 
 func (r rights) setGrant(ctx context.Context, q *atollv1.SetGrantRequest) error {
-	return r.ownPath(ctx, q.Path)
+	err := r.ownPath(ctx, q.Path)
+	if err != nil && q.Access == accessNone && r.hasTrashedGrant(ctx, q.User, q.Path) { // Another user has taken the path since.
+		return nil
+	}
+	return err
 }
 
 func (r rights) listGrants(ctx context.Context, q *atollv1.ListGrantsRequest) error {

@@ -46,7 +46,9 @@ func (b *Backend) ResumeDeletion(ctx context.Context, r *atollv1.ResumeDeletionR
 			return nil, err
 		}
 	}
-	return out, nil
+	var err error
+	out.Access, err = b.describeAccess(ctx)
+	return out, err
 }
 
 // dueList fills in the response of a dry run.

@@ -387,7 +387,7 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 	case *atollv1.ListDirectoryResponse:
 		return user.filterEntries(ctx, r)
 	case *atollv1.ListGrantsResponse:
-		r.Grants = slices.DeleteFunc(r.Grants, func(g *atollv1.Grant) bool { return other(g.Owner) && other(g.User) })
+		r.Grants = slices.DeleteFunc(r.Grants, func(g *atollv1.Grant) bool { return other(g.Owner) && (other(g.User) || g.Trashed) })
 	case *atollv1.ListTrashResponse:
 		r.Entries = slices.DeleteFunc(r.Entries, func(e *atollv1.TrashEntry) bool { return other(e.Owner) })
 	case *atollv1.ListUsersResponse:

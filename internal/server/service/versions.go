@@ -533,6 +533,7 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 		if err := b.checkVersionOpens(ctx, rec, v); err != nil {
 			return err
 		}
+		out.Exposed = b.exposedBy(ctx, rec, v.Number)
 		return export.Of(o).WhileDetached(ctx, func() error {
 			if opts := undoVersion(rec, v, r.Backup); opts != nil {
 				saved, err := o.Backup(ctx, *opts)

@@ -238,14 +238,17 @@ func (d *fileGateway) KeepOpen(ctx context.Context, id atoll.MediumID, closed fu
 	if d.mounts.ctx.Err() != nil {
 		return nil, fmt.Errorf("the server is stopping: %w", atoll.ErrUnavailable)
 	}
+	var right auth.Right
 	q := request(ctx, "", auth.Write)
-	q.ID = id
+	q.ID, q.Credential = id, auth.LoggedIn(auth.Caller(ctx).Name).Noting(&right) // A lock outlasts the request and its login.
 	local, _, err := d.router.Open(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	released := make(chan struct{})
+	released, lost := make(chan struct{}), make(chan struct{})
+	unhold := d.mounts.env.Auth.Hold(right, func() { close(lost) })
 	release = sync.OnceFunc(func() {
+		unhold()
 		close(released)
 		local.Leave()
 	})
@@ -253,6 +256,7 @@ func (d *fileGateway) KeepOpen(ctx context.Context, id atoll.MediumID, closed fu
 		select {
 		case <-released:
 			return
+		case <-lost:
 		case <-local.Ended:
 		case <-d.mounts.ctx.Done():
 		}

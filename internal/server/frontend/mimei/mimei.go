@@ -67,7 +67,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if env.Memory != nil {
 		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
 	}
-	o.Clock = env.Catalog.Clock()
+	o.Clock, o.Hold = env.Catalog.Clock(), env.Auth.Hold
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}
@@ -105,21 +105,14 @@ func (m mimeiBackend) Login(ctx context.Context, name, password string) (mimei.U
 // User implements mimei.Backend.
 func (m mimeiBackend) User(ctx context.Context, name string) (mimei.User, error) {
 	u, err := m.Catalog.User(ctx, name)
-	return mimeiUser(u), err
-}
-
-// Users implements mimei.Backend.
-func (m mimeiBackend) Users(ctx context.Context) (map[string]mimei.User, error) {
-	all, err := m.Catalog.Users(ctx)
-	out := make(map[string]mimei.User, len(all))
-	for _, u := range all {
-		out[u.Name] = mimeiUser(u)
+	if err != nil {
+		return mimei.User{}, err
 	}
-	return out, err
-}
-
-func mimeiUser(u catalog.User) mimei.User {
-	return mimei.User{Name: u.Name, Admin: auth.PrincipalOf(u).Admin, Mark: fmt.Sprint(u.Created.UnixNano(), " ", u.Hash), Grants: u.Grants}
+	who, err := auth.Admit(name, &u)
+	if err != nil || who.Viewer { // This also ends the user's passports.
+		return mimei.User{}, fmt.Errorf("user %q has no access to MiMei: %w", name, atoll.ErrNotExist)
+	}
+	return mimei.User{Name: u.Name, Admin: who.Admin, Mark: fmt.Sprint(u.Created.UnixNano(), " ", u.Hash), Grants: u.Grants, Right: auth.LoginRight(u)}, nil
 }
 
 // Register implements mimei.Backend.

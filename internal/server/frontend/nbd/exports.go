@@ -30,7 +30,7 @@ import (
 //     who may use the volume (Keys);
 //   - or is an import, whose id is its key.
 //
-// A connection ends when the user of its certificate or key loses the access.
+// A connection ends when its certificate or key loses the right to the volume.
 type exports struct{ s *Frontend }
 
 var (
@@ -174,8 +174,17 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 	if err != nil {
 		return nil, nbd.Info{}, explain(err)
 	}
-	peer, _ := nbd.PeerOf(ctx)
-	r.Credential = r.Credential.OnGrant(peer.CloseAfter)
+	var right auth.Right
+	r.Credential = r.Credential.Noting(&right)
+	dev, info, err := d.openAsAllowed(ctx, r, forwarded)
+	if peer, _ := nbd.PeerOf(ctx); err == nil && peer.Hold != nil {
+		peer.Hold(func(hangup func()) func() { return d.s.env.Auth.Hold(right, hangup) })
+	}
+	return dev, info, err
+}
+
+// openAsAllowed is Open for writing, or for reading if that is all that the client may do.
+func (d exports) openAsAllowed(ctx context.Context, r route.Request, forwarded bool) (nbd.Device, nbd.Info, error) {
 	dev, info, err := d.open(ctx, r, forwarded)
 	if !errors.Is(err, auth.ErrReadGrant) {
 		return dev, info, err

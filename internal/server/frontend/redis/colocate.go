@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -27,25 +28,40 @@ func (s *Frontend) colocate(ctx context.Context, user string, names []string) er
 	}
 }
 
+// errReadersSplit refuses to move a database for a user who may only read it.
+var errReadersSplit = fmt.Errorf("a read grant does not allow moving a database to another server: %w", atoll.ErrDenied)
+
 // tryColocate moves databases to that of their primaries which has the lowest id, so that transactions whose
-// databases overlap do not pull one back and forth. If that server does not take them, it tries the next.
+// databases overlap do not pull one back and forth. If that server does not take them, it tries the next. A database
+// that the user may only read stays at its primary.
 func (s *Frontend) tryColocate(ctx context.Context, user string, names []string) error {
 	primaries := map[string]string{} // A closed database has the empty id.
 	var servers []string
+	var pinned string // A database of this server must stay.
 	for _, name := range names {
-		rec, err := s.find(ctx, user, name)
+		rec, mayWrite, err := s.findToMove(ctx, user, name)
 		if errors.Is(err, atoll.ErrNotExist) || strings.Contains(name, "@") || mediaset.Mirrored(rec) {
 			continue // These need no primary.
 		}
 		if err != nil {
 			return err
 		}
-		if primaries[rec.Name], err = s.primaryOf(ctx, rec.ID); err != nil {
+		id, err := s.primaryOf(ctx, rec.ID)
+		primaries[rec.Name] = id
+		switch {
+		case err != nil:
 			return err
-		}
-		if id := primaries[rec.Name]; id != "" {
+		case id == "":
+		case mayWrite:
 			servers = append(servers, id)
+		case pinned != "" && pinned != id:
+			return errReadersSplit
+		default:
+			pinned = id
 		}
+	}
+	if pinned != "" {
+		servers = []string{pinned}
 	}
 	slices.Sort(servers)
 	var err error
@@ -55,6 +71,16 @@ func (s *Frontend) tryColocate(ctx context.Context, user string, names []string)
 		}
 	}
 	return err
+}
+
+// findToMove is find, and also reports whether the user may write the database.
+func (s *Frontend) findToMove(ctx context.Context, user, name string) (rec catalog.Medium, mayWrite bool, err error) {
+	rec, err = s.env.Router.Find(ctx, request(user, name))
+	if !errors.Is(err, auth.ErrReadGrant) {
+		return rec, true, err
+	}
+	rec, err = s.find(ctx, user, name)
+	return rec, false, err
 }
 
 // moveAll moves databases to a server, and updates their primaries. The caller has authorized the user.

@@ -54,9 +54,7 @@ type Frontend struct {
 	copies    copyGateway
 	redisAddr string
 	transfers transfers
-	permits   permits
 
-	stopReview   func()
 	stopSentinel func() // stopSentinel is nil if the server is no Sentinel.
 }
 
@@ -76,7 +74,6 @@ func (s *Frontend) Addr() string { return s.redisAddr }
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
 	s.Drain()
-	s.stopReview()
 	if s.stopSentinel != nil {
 		s.stopSentinel()
 	}
@@ -116,7 +113,6 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if t, ok := o.Topology.(*topology); ok {
 		s.stopSentinel = t.start()
 	}
-	s.stopReview = s.startReview()
 	env.Registry.MustRegister(s.gateway.Collector())
 	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())
 	env.Route(api.Mount{Path: dbtransfer.Path, Known: http.HandlerFunc(s.serveTransfer)})
@@ -233,10 +229,11 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 	var none resp.Database
 	r := request(user, name)
 	r.Follows = true
-	var access context.Context
-	r.Credential = r.Credential.UntilRaised().OnGrant(func(granted context.Context) { access = granted })
+	var right auth.Right
+	r.Credential = r.Credential.Noting(&right)
 	local, remote, err := s.env.Router.Open(ctx, r)
-	if errors.Is(err, auth.ErrReadGrant) {
+	onlyReads := errors.Is(err, auth.ErrReadGrant)
+	if onlyReads {
 		r.Action = auth.Read
 		local, remote, err = s.env.Router.Open(ctx, r)
 	}
@@ -249,12 +246,16 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 		return none, err
 	}
 	if remote != nil {
-		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN), Server: serverID(remote)}
+		hold := func(end func()) func() { return s.env.Auth.Hold(right, end) }
+		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN), Server: serverID(remote), Hold: hold}
+	}
+	if onlyReads {
+		right = right.UntilRaised()
 	}
 	d := local.Engine.(*db.DB)
-	opened := resp.Database{DB: d, Writer: r.Action == auth.Write && !d.ReadOnly(), Leave: local.Leave, Access: access}
-	if !atoll.IsCopyName(name) { // A copy has no record, and only administrators read it.
-		opened = s.permits.add(opened, r, local.Rec)
+	opened := s.hold(right, resp.Database{DB: d, Writer: r.Action == auth.Write && !d.ReadOnly(), Leave: local.Leave})
+	if !atoll.IsCopyName(name) { // A copy has no record.
+		opened.Medium = local.Rec.ID
 	}
 	if local.Open == nil && route.ActionFor(r.Name) != auth.Write { // This is a version, not a mirror, which is closed when it advances.
 		opened.VersionOf = local.Rec.ID

@@ -203,8 +203,8 @@ func (s *Frontend) replace(ctx context.Context, user, name string, load func(*db
 	defer cancel()
 	r := request(user, name)
 	r.Action = auth.Manage // A version refuses this action.
-	var access context.Context
-	r.Credential = r.Credential.OnGrant(func(granted context.Context) { access = granted })
+	var right auth.Right
+	r.Credential = r.Credential.Noting(&right)
 	local, remote, err := s.env.Router.Open(opening, r)
 	if remote != nil {
 		err = fmt.Errorf("the database has moved to server %s: %w", remote.Process.Host, atoll.ErrFenced)
@@ -220,5 +220,5 @@ func (s *Frontend) replace(ctx context.Context, user, name string, load func(*db
 		local.Leave()
 		return resp.Database{}, err
 	}
-	return resp.Database{DB: d, Writer: true, Leave: local.Leave, Access: access}, nil
+	return s.hold(right, resp.Database{DB: d, Writer: true, Leave: local.Leave}), nil
 }

@@ -50,27 +50,34 @@ func (b backend) loadKey(ctx context.Context, id string) (accessKey, error) {
 		return accessKey{}, err
 	}
 	u, err := b.env.Catalog.User(ctx, k.User)
-	if err == nil && (!k.BelongsTo(u) || u.Viewer) {
-		err = fmt.Errorf("the user of access key %s: %w", id, atoll.ErrNotExist)
-	}
 	if err != nil {
 		return accessKey{}, err
 	}
-	secret, err := k.Secret(b.cfg.Keys)
+	key, err := keyOf(k, &u)
 	if err != nil {
+		return accessKey{}, err
+	}
+	if key.Secret, err = k.Secret(b.cfg.Keys); err != nil {
 		return accessKey{}, fmt.Errorf("%v: %w", err, atoll.ErrIO) // The fault is the server's, not the client's.
 	}
-	who := auth.PrincipalOf(u)
-	owner, err := b.bucketOwner(ctx, k, who.Admin)
-	if err != nil {
+	if key.BucketOwner, err = b.bucketOwner(ctx, k, key.Admin); err != nil {
 		return accessKey{}, err
 	}
-	return accessKey{&gateway.Key{
-		ID: id, Secret: secret, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketOwner: owner, Prefix: k.Prefix,
+	return accessKey{key, k}, nil
+}
+
+// keyOf returns what a key allows, without its secret. It returns ErrNotExist if u, which may be nil, cannot use the key.
+func keyOf(k catalog.AccessKey, u *catalog.User) (*gateway.Key, error) {
+	who, err := auth.Admit(k.User, u)
+	if err != nil || who.Viewer || !k.BelongsTo(*u) {
+		return nil, fmt.Errorf("the user of access key %s: %w", k.ID, atoll.ErrNotExist)
+	}
+	return &gateway.Key{
+		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketOwner: k.BucketOwner, Prefix: k.Prefix,
 		Granted: func(b gateway.Bucket, write bool) bool {
 			return who.Can(actionFor(write), auth.Object{Path: b.Name, ID: b.ID, Owner: b.Owner})
 		},
-	}, k}, nil
+	}, nil
 }
 
 // May implements gateway.Backend.
@@ -131,6 +138,11 @@ func (b backend) Create(ctx context.Context, key *gateway.Key, name string) erro
 	_, err := b.env.Control.CreateVolume(api.WithCaller(ctx, principal(key).Caller()), &atollv1.CreateVolumeRequest{
 		Name: name, Kind: string(catalog.KindFS), Owner: cmp.Or(key.BucketOwner, key.User), Properties: map[string]string{api.BucketProperty: api.BucketOn},
 	})
+	if errors.Is(err, atoll.ErrExist) && name == catalog.HomeOf(cmp.Or(key.BucketOwner, key.User)) {
+		if e, _ := b.env.Catalog.Entry(ctx, name); e.Dir != nil { // After a failure the first error stands.
+			return gateway.ErrNameOfDatabases
+		}
+	}
 	return err
 }
 
