@@ -85,10 +85,7 @@ func startCluster(t *testing.T) *cluster {
 		limit = []string{"--max-connections", strconv.Itoa(maxConnections)}
 	}
 	c.entry, c.a, c.b = join("entry", entryProgram), join("a", primaryProgram), join("b", primaryProgram, limit...)
-	c.owner, c.other = c.addUser(t, "anna"), c.addUser(t, "bert")
-	for _, u := range []*user{&c.owner, &c.other} {
-		u.accessKey = must(t, c.store.root.S3.CreateAccessKey, &atollv1.CreateAccessKeyRequest{User: u.name})
-	}
+	c.owner, c.other = c.addUserWithKey(t, "anna"), c.addUserWithKey(t, "bert")
 	return c
 }
 
@@ -227,6 +224,13 @@ func (c *cluster) addUser(t *testing.T, name string) user {
 		t.Fatal(err)
 	}
 	u.certificates = []tls.Certificate{certificate}
+	return u
+}
+
+// addUserWithKey is addUser, and gives the user an access key for S3.
+func (c *cluster) addUserWithKey(t *testing.T, name string) user {
+	u := c.addUser(t, name)
+	u.accessKey = must(t, c.store.root.S3.CreateAccessKey, &atollv1.CreateAccessKeyRequest{User: name})
 	return u
 }
 

@@ -5,6 +5,7 @@
 //
 //   - a medium whose primary is another server works;
 //   - every operation refuses another user, and a client without credentials;
+//   - every way to lose access ends old connections and refuses new ones (losses_test.go);
 //   - an oversized request is refused;
 //   - connections are limited, and clients that do not log in cannot keep users out;
 //   - no acknowledged write is lost, and no call hangs, when the primary moves, freezes, dies

@@ -21,6 +21,7 @@ type Service struct {
 
 	lifetimes lifetimes
 	holders   *holders
+	users     func(context.Context) ([]catalog.User, error)
 
 	cat      *catalog.Catalog
 	identity *pki.Identity
@@ -46,7 +47,7 @@ const (
 // New checks passwords against the users in cat, and certificates against the CAs of identity.
 func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
 	l := &Service{cat: cat, identity: identity, hash: make(chan struct{}, MaxHashing)}
-	l.holders, l.lifetimes.by = newHolders(cat), map[terms]context.Context{}
+	l.users, l.holders, l.lifetimes.by = cat.Users, newHolders(cat), map[terms]context.Context{}
 	rand.Read(l.key[:])
 	l.mu.verified = map[string]login{}
 	return l

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ func TestOwnerOrAdministrator(t *testing.T) {
 // A key stands for the owner of one volume, and never for an administrator.
 func TestPermitByKey(t *testing.T) {
 	s, secret := New(nil, nil), []byte("secret")
-	s.users = listing()
+	s.users = func(context.Context) ([]catalog.User, error) { return nil, nil }
 	s.Keys.secret.Store(&secret)
 	disk, other := catalog.Medium{ID: 1, Owner: "anna"}, catalog.Medium{ID: 2, Owner: "anna"}
 	keyed := Credential{}.WithKey(s.Keys.Issue(disk, time.Now().Add(time.Hour)))

@@ -78,7 +78,7 @@ func (l *Service) keyRight(ctx context.Context, key string, act Action, what str
 	if l.Keys.opens(rec, key, now, "") {
 		return Right{}.to(act, rec), nil
 	}
-	users, err := l.cat.Users(ctx)
+	users, err := l.users(ctx)
 	if err != nil {
 		return Right{}, err
 	}

@@ -45,6 +45,7 @@ type conn struct {
 	tls      bool
 	noZeroes bool
 	neg      negotiation
+	unhold   func() // It ends the last Peer.Hold, and only the handshake uses it.
 	export   string
 	opened   Device        // what Exports gave
 	dev      Device        // opened, or what is in it behind limit
@@ -105,7 +106,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		peer.TLS, c.tls, c.raw, c.nc = &state, true, newSocket(tc.NetConn()), tc
 		c.mu.tls, c.clients = true, &s.forwarded
 	}
-	peer.Left, peer.Hold = c.raw.left, c.hold
+	peer.Left, peer.Hold = c.raw.left, c.holdRight
 	if a := nc.RemoteAddr(); a != nil {
 		c.peer = a.Network() + ":" + a.String()
 	}

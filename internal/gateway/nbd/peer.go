@@ -16,7 +16,8 @@ type Peer struct {
 	// Left reports whether it has hung up. What it wanted is not to be begun anew then: it
 	// may have come again elsewhere, and written something else.
 	Left func() bool
-	// Hold calls hold with a function that closes the connection, and release once that has ended.
+	// Hold calls hold with a function that closes the connection. It calls release once that has ended, or at the
+	// next Hold, since a handshake may look at many exports and uses only the last.
 	Hold func(hold func(hangup func()) (release func()))
 }
 
@@ -43,9 +44,18 @@ func (c *conn) hangup() {
 	}
 }
 
-// hold implements Peer.Hold.
-func (c *conn) hold(hold func(hangup func()) (release func())) {
-	context.AfterFunc(c.ctx, hold(c.hangup))
+// holdRight implements Peer.Hold.
+func (c *conn) holdRight(hold func(hangup func()) (release func())) {
+	if c.unhold != nil {
+		c.unhold()
+	}
+	release := hold(c.hangup)
+	stop := context.AfterFunc(c.ctx, release)
+	c.unhold = func() {
+		if stop() {
+			release()
+		}
+	}
 }
 
 // peerOf describes a connection that was just accepted.

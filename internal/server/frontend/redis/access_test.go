@@ -134,11 +134,10 @@ func testChownEndsAccess(t *testing.T) {
 	root.want(":0", "EXISTS missing")
 
 	s.chown(sharedDB, "carol")
-	for _, c := range []*redisClient{owner, reader, version} {
+	for _, c := range []*redisClient{owner, forwarded, reader, version} {
 		c.wantClosed()
 	}
 	s.use(s.gateway, "carol", sharedDB).want("+OK", "SET k hers")
-	forwarded.want(replyDenied, "GET k")
 	for _, at := range []*server.Server{s.primary, s.gateway} {
 		s.login(at, "alice@@"+sharedDB).want(replyDenied, "SET k mine")
 		s.login(at, "bob@@"+sharedDB).want(replyDenied, "GET k")
@@ -264,4 +263,38 @@ func testEventsDoNotKeepADatabaseInUse(t *testing.T) {
 	s.wantEvents("alice", subscriber, "k") // The rename has released no other database.
 	quit(root)
 	s.ok(s.primary.Control().MoveToTrash(t.Context(), &atollv1.MoveToTrashRequest{Name: sharedDB}))
+}
+
+func TestReadersTransactionMovesNoPrimary(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testReadersTransactionMovesNoPrimary)
+}
+
+func testReadersTransactionMovesNoPrimary(t *testing.T) {
+	s := startSharing(t)
+	const second, own = "team/e", "bobs"
+	for name, owner := range map[string]string{second: "alice", own: "bob"} {
+		s.ok(s.primary.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
+	}
+	s.grant("team", "bob", "read")
+	for _, at := range [][2]*server.Server{{s.primary, s.gateway}, {s.gateway, s.primary}} {
+		moveTo(t, s.primary, sharedDB, at[0])
+		moveTo(t, s.primary, second, at[1])
+		moveTo(t, s.primary, own, at[1])
+		for other, want := range map[string]string{second: "-EXECABORT", own: ":0 +OK :0"} { // Bob's own database comes to Alice's.
+			c := s.login(s.primary, "bob")
+			c.want("+OK", "SELECT "+sharedDB)
+			c.want("+OK", "MULTI")
+			for _, command := range []string{"EXISTS key", "SELECT " + other, "EXISTS key"} {
+				c.want("+QUEUED", command)
+			}
+			if got := c.flat("EXEC"); !strings.HasPrefix(got, want) {
+				t.Errorf("EXEC with %s: %s", other, got)
+			}
+		}
+		if !clienttest.IsOpen(at[0], sharedDB) || !clienttest.IsOpen(at[1], second) {
+			t.Error("a reader has moved a database")
+		}
+	}
 }

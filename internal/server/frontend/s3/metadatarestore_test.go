@@ -1,6 +1,7 @@
 package s3_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 )
 
 // A bucket keeps the rules that it got after the backup, and they delete nothing until the operator resumes that.
+// The operator is also shown a grant that has returned.
 func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -34,9 +36,12 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	c.alice = c.newKey(t, &atollv1.CreateAccessKeyRequest{User: catalog.Root})
 	b := c.bucket(t, "site")
 	b.want(200, "PUT", "k", "kept")
+	clienttest.Succeeds(t)(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob"}))
+	clienttest.Succeeds(t)(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "bob", Access: "read"}))
 	backup, err := c.primary.Env().Catalog.Backup(ctx)
 	noError(t, err)
 	b.want(200, "PUT", "?lifecycle", lifecycleOf(1, 4))
+	clienttest.Succeeds(t)(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "bob", Access: "none"}))
 	clienttest.Stop(t, c.primary)
 
 	c = start(backup)
@@ -49,6 +54,8 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	if err != nil || len(preview.Due) != 1 || preview.Due[0].Name != "site" {
 		t.Errorf("the dry run lists %v, %v", preview, err)
 	}
+	wantEqual(t, "the access in force", strings.Join(preview.Access, "; "),
+		`user "bob" exists, without a password; user "bob" may read "site"; user "root" has the access key `+b.id)
 	clienttest.Succeeds(t)(c.root.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	b.want(200, "PUT", "?lifecycle", expired)
 	clienttest.Eventually(t, "the object expires", func() bool { return b.list("") == "" })

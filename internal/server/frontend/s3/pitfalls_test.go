@@ -47,6 +47,7 @@ func testProtocol(t *testing.T) {
 		"unimplemented": (*cluster).unimplemented, "reads": (*cluster).reads, "copies": (*cluster).copies, "versions": (*cluster).versions,
 		"expiry": (*cluster).expiry, "quota": (*cluster).quota, "existing": (*cluster).existing,
 		"taken-name": (*cluster).takenName, "bound-keys": (*cluster).boundKeys, "restored-paths": (*cluster).restoredPaths,
+		"restored-acls": (*cluster).restoredACLs, "public-download": (*cluster).publicDownloadEnds, "users-name": (*cluster).bucketOfUsersName,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
