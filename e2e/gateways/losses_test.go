@@ -241,6 +241,9 @@ func (s *scene) awaitEnd(t *testing.T, h *holding) {
 	for _, c := range h.clients {
 		eventually(t, "end an old connection", func(ctx context.Context) error { return lost(ctx, c) })
 	}
+	if !s.keepsReading && !s.needsUnused && s.only == nil {
+		s.awaitUnused(t, h)
+	}
 	h.disconnect()
 	for _, server := range []*server{s.c.entry, s.c.a} {
 		eventually(t, "refuse a new connection at server "+server.name, func(ctx context.Context) error {
@@ -250,6 +253,16 @@ func (s *scene) awaitEnd(t *testing.T, h *holding) {
 			}
 			defer c.close()
 			return lost(ctx, c)
+		})
+	}
+}
+
+// awaitUnused waits until the clients that have lost their access no longer keep the medium in use.
+func (s *scene) awaitUnused(t *testing.T, h *holding) {
+	for _, names := range [][2]string{{h.medium, h.medium + "-renamed"}, {h.medium + "-renamed", h.medium}} {
+		eventually(t, "rename "+names[0], func(ctx context.Context) error {
+			_, err := s.root.Names.Rename(ctx, &atollv1.RenameRequest{From: names[0], To: names[1]})
+			return err
 		})
 	}
 }

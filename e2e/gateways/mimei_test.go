@@ -77,7 +77,13 @@ func (c *mimeiClient) get(context.Context) (string, error) {
 	return string(data), err
 }
 
-func (c *mimeiClient) close() { _ = c.Close() }
+// close also closes the handle, which would outlast the connection.
+func (c *mimeiClient) close() {
+	if c.handle != "" {
+		_ = c.MMClose(c.handle) // The server may have closed it, or may have stopped.
+	}
+	_ = c.Close()
+}
 
 // mimeiPublic are the calls that address no medium by its mid.
 var mimeiPublic = strings.Fields(`Login LoginWithPPT Logout Register SessionInfo SetUserInfo SignPPT RequestService

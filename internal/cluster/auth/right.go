@@ -38,6 +38,11 @@ func (r Right) UntilRaised() Right {
 	return r
 }
 
+// ToRead adds the reading of a medium to a right. The result for the zero Right lasts while the medium has that owner.
+func (r Right) ToRead(id atoll.MediumID, owner string) Right {
+	return r.to(Read, catalog.Medium{ID: id, Owner: owner})
+}
+
 // to adds an action on a medium to a right.
 func (r Right) to(act Action, rec catalog.Medium) Right {
 	r.medium, r.owner, r.act = rec.ID, rec.Owner, act
@@ -57,7 +62,7 @@ func Admit(name string, u *catalog.User) (Principal, error) {
 
 var (
 	errAccountChanged = fmt.Errorf("the user has another password or role, or is another of the same name: %w", atoll.ErrDenied)
-	errOwnerChanged   = fmt.Errorf("the key was issued for another owner: %w", atoll.ErrDenied)
+	errOwnerChanged   = fmt.Errorf("the medium has another owner: %w", atoll.ErrDenied)
 	errRaised         = errors.New("the reader may write by now")
 )
 
@@ -72,7 +77,7 @@ func (r Right) check(f catalog.Facts) error {
 		rec = *f.Medium
 	}
 	switch {
-	case r.user == "" && rec.Owner != r.owner:
+	case r.user == "" && cmp.Or(rec.Owner, catalog.Root) != cmp.Or(r.owner, catalog.Root):
 		return errOwnerChanged
 	case r.user == "":
 		return nil

@@ -35,6 +35,19 @@ func grantedRights(who auth.Principal, name, id, owner string) uint64 {
 	return 0
 }
 
+// rightOfHandles returns what a session's handles hold for a medium of another gateway. MiMei's own rights to such a
+// medium last while it has its owner.
+func (r *record) rightOfHandles(x *session) auth.Right {
+	id, err := atoll.ParseMediumID(r.ID)
+	switch {
+	case err != nil || r.Name == "" || x.admin:
+		return auth.Right{}
+	case r.rights(x)&(mimei.RightRead|mimei.RightWrite) != 0:
+		return auth.Right{}.ToRead(id, r.Owner)
+	}
+	return x.user.Right.ToRead(id, r.Owner)
+}
+
 // mediumToPassOn finds a medium to clone, or to sign in its author's name. That takes MiMei's own right to read.
 func (s *Service) mediumToPassOn(ctx context.Context, sid, mid string) (*session, *record, error) {
 	x, r, err := s.medium(ctx, sid, mid, mimei.RightRead)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -23,6 +24,9 @@ type handle struct {
 	seat    *seat
 	file    *file // nil of a database
 	trusted bool  // of another server, which has looked at the rights
+
+	right   auth.Right // The handle is closed when this is lost, so that it no longer keeps its medium in use.
+	release func()     // It ends the hold on that right, and may be nil. Service.mu guards it.
 
 	unreadBytes int64 // The file's unread entries count this much. Service.mu guards the field.
 
@@ -90,6 +94,9 @@ func (s *Service) enlist(h *handle) (old *handle, err error) {
 		return nil, fail(mimei.ErrTooLarge, "the session has %d handles open; close some", maxHandles)
 	}
 	s.mu.handles[h.id], x.handles[h.id] = h, h
+	if s.hold != nil {
+		h.release = s.hold(h.right, func() { s.endHandle(context.Background(), h) })
+	}
 	return old, nil
 }
 
@@ -103,6 +110,9 @@ func (s *Service) spare(id string) {
 // endHandle closes a handle, and reports whether it was open.
 func (s *Service) endHandle(ctx context.Context, h *handle) bool {
 	s.mu.Lock()
+	if h.release != nil {
+		h.release()
+	}
 	_, open := s.mu.handles[h.id]
 	delete(s.mu.handles, h.id)
 	delete(s.mu.ofGuests, h.id)

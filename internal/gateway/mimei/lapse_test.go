@@ -84,7 +84,9 @@ func TestRightsLapse(t *testing.T) {
 	p.is(map[string]any{}, "MMGetRef", bert, "shop")
 	p.is(int64(1), "MMAddRef", bert, "shop", mid)
 	p.must(a.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "shop", Owner: "carl"}))
-	p.refused(mimei.ErrNotExist, "Set", h, "k", 1)
+	if _, err := p.post("Set", h, "k", 1); !errors.Is(err, mimei.ErrNotExist) && !errors.Is(err, mimei.ErrSession) { // The server soon closes the handle.
+		t.Errorf("the former owner writes: %v", err)
+	}
 	p.is(map[string]any{mid: int64(1)}, "MMGetRef", carl, "shop")
 	p.refused(mimei.ErrNotExist, "MMOpen", bert, "shop", "")
 
