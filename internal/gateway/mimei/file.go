@@ -308,8 +308,8 @@ func (c calls) MFOpenByPath(ctx context.Context, sid, mmfsid, path string, flag 
 
 // openHandle opens a new handle's medium and, if it has one, its file, and keeps the handle.
 func (s *Service) openHandle(ctx context.Context, h *handle, r *record) (string, error) {
-	h.right = r.rightOfHandles(h.session)
 	if h.seat == nil {
+		h.right = r.rightOfHandles(h.session)
 		h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
 			return s.visitRecord(ctx, r, h.number)
 		})
