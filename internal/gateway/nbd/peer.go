@@ -16,8 +16,9 @@ type Peer struct {
 	// Left reports whether it has hung up. What it wanted is not to be begun anew then: it
 	// may have come again elsewhere, and written something else.
 	Left func() bool
-	// CloseAfter has the connection closed when a context ends.
-	CloseAfter func(context.Context)
+	// Hold calls hold with a function that closes the connection. It calls release once that has ended, or at the
+	// next Hold, since a handshake may look at many exports and uses only the last.
+	Hold func(hold func(hangup func()) (release func()))
 }
 
 type peerKey struct{}
@@ -43,10 +44,18 @@ func (c *conn) hangup() {
 	}
 }
 
-// closeAfter implements Peer.CloseAfter.
-func (c *conn) closeAfter(ctx context.Context) {
-	stop := context.AfterFunc(ctx, c.hangup)
-	context.AfterFunc(c.ctx, func() { stop() })
+// holdRight implements Peer.Hold.
+func (c *conn) holdRight(hold func(hangup func()) (release func())) {
+	if c.unhold != nil {
+		c.unhold()
+	}
+	release := hold(c.hangup)
+	stop := context.AfterFunc(c.ctx, release)
+	c.unhold = func() {
+		if stop() {
+			release()
+		}
+	}
 }
 
 // peerOf describes a connection that was just accepted.
