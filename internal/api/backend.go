@@ -49,8 +49,7 @@ type Members interface {
 	// order; both end with the first error of these.
 	BackupCluster(ctx context.Context, w io.Writer) error
 	ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, send func(*atollv1.Event) error) error
-	// Noted is told of calls that changed something or were refused. It does not wait.
-	Noted(ctx context.Context, c Call)
+	Auditor
 }
 
 // Call is a call as it is noted.
@@ -58,7 +57,8 @@ type Call struct {
 	What   string // in words: "delete volume"
 	Object string // the name or path that it was about
 	Peer   string // address of a caller that nobody knows
-	Err    error  // why it was refused; nil if it was done
+	Err    error  // why it was refused; nil if it was allowed
+	Failed bool   // It ended with an error, and may have taken effect all the same.
 	// Request and Response are the call's messages, as far as there are any. They may hold secrets.
 	Request, Response any
 }

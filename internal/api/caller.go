@@ -126,7 +126,7 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 		if err == nil {
 			Authenticated(r.Context())
 		}
-		if !who.Root && who.Member == "" { // or a user could keep calls out of the events
+		if !who.Root && who.Member == "" { // A user's call must not pass for a forwarded one.
 			r.Header.Del(headerForwarded)
 		}
 		defer closeOnRevocation(r, who.Grant)()

@@ -45,8 +45,7 @@ func NewClusterClient(addrs string, cred Credential, tlsConf *tls.Config, memory
 // onlyReads reports whether a request changes nothing.
 func onlyReads(r *http.Request) bool {
 	if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/atoll.v1.") {
-		words, _ := inWords(r.URL.Path)
-		verb, _, _ := strings.Cut(words, " ")
+		verb, _, _ := strings.Cut(inWords(r.URL.Path), " ")
 		return slices.Contains([]string{"get", "list", "count", "diagnose", "diff", "parse"}, verb)
 	}
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.Header.Get("Upgrade") == ""
@@ -69,8 +68,7 @@ func changesServer(procedure string) bool {
 // checkTarget refuses to change whichever of several servers answers.
 func (c *Client) checkTarget(procedure string) error {
 	if len(c.servers) > 1 && changesServer(procedure) {
-		words, _ := inWords(procedure)
-		return fmt.Errorf("%s: want the address of one server, not %d: %w", words, len(c.servers), atoll.ErrInvalid)
+		return fmt.Errorf("%s: want the address of one server, not %d: %w", inWords(procedure), len(c.servers), atoll.ErrInvalid)
 	}
 	return nil
 }

@@ -8,13 +8,9 @@ import (
 	"net/http/pprof"
 	"slices"
 	"strings"
-	"sync"
 	"time"
-	"unicode"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
@@ -135,7 +131,12 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	serveProfiles(mux)
 	private, public := http.NewServeMux(), http.NewServeMux()
 	in := newSessions(o.Backend, o.Backend.Healthy)
-	mux.HandleFunc("POST "+CodePath, func(w http.ResponseWriter, r *http.Request) { in.serveCode(w, r, o.TLS) })
+	mux.HandleFunc("POST "+CodePath, func(w http.ResponseWriter, r *http.Request) {
+		in.serveCode(w, r, o.TLS)
+		if CallerOf(r.Context()).Root {
+			o.Backend.Noted(r.Context(), Call{What: "create a login code for the console"})
+		}
+	})
 	private.Handle("/", identify(o, in, true, reportProgress(mux)))
 	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(reportProgress(mux)))
 	public.Handle("/", known)
@@ -153,10 +154,10 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			}
 		}
 		if m.Unix != nil {
-			private.Handle(m.Path, m.Unix)
+			private.Handle(m.Path, withAddress(m.Unix, true))
 		}
 		if m.TCP != nil {
-			public.Handle(m.Path, admitPages(m))
+			public.Handle(m.Path, withAddress(admitPages(m), false))
 		}
 	}
 	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
@@ -330,69 +331,15 @@ func limitOf(procedure string) time.Duration {
 // server.
 type serverInterceptor struct {
 	rights Rights
-	calls  Members
+	calls  Auditor
 }
 
-// noted tells of a call that changed something or was refused, once: at the server
-// where it came in.
-func (i serverInterceptor) noted(ctx context.Context, req connect.AnyRequest, response any, err error) {
-	what, changes := inWords(req.Spec().Procedure)
-	if changes && !Forwarded(ctx) && CallerOf(ctx).Member == "" || err != nil {
-		i.calls.Noted(ctx, Call{What: what, Object: objectOf(req.Any()), Request: req.Any(), Response: response, Err: err})
+// endAudit records a call once: at the server where it came in. Only a member's certificate shows that it came
+// in elsewhere, since any client can send the header of a forwarded call.
+func endAudit(ctx context.Context, audit Audit, response any, err error) {
+	if CallerOf(ctx).Member == "" {
+		audit.Ended(ctx, response, err)
 	}
-}
-
-type kindKey struct{}
-
-// NoteKind records the kind of a medium that the call in ctx has found. The call's event needs it
-// when the medium may be gone.
-func NoteKind(ctx context.Context, name, kind string) {
-	if kinds, ok := ctx.Value(kindKey{}).(*sync.Map); ok {
-		kinds.LoadOrStore(name, kind)
-	}
-}
-
-// NotedKind returns what NoteKind has recorded first for a name, or "".
-func NotedKind(ctx context.Context, name string) string {
-	if kinds, ok := ctx.Value(kindKey{}).(*sync.Map); ok {
-		if kind, ok := kinds.Load(name); ok {
-			return kind.(string)
-		}
-	}
-	return ""
-}
-
-// looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse", "watch", "exchange"}
-
-// inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
-// tells whether the call changes something.
-func inWords(procedure string) (words string, changes bool) {
-	var b strings.Builder
-	for i, r := range procedure[strings.LastIndexByte(procedure, '/')+1:] {
-		if unicode.IsUpper(r) && i > 0 {
-			b.WriteByte(' ')
-		}
-		b.WriteRune(unicode.ToLower(r))
-	}
-	first, _, _ := strings.Cut(b.String(), " ")
-	return b.String(), !slices.Contains(looks, first)
-}
-
-// objectOf returns what a request is about: the first of its fields that name
-// something. No other field is looked at, lest a secret is noted.
-func objectOf(request any) string {
-	m, ok := request.(proto.Message)
-	if !ok {
-		return ""
-	}
-	r := m.ProtoReflect()
-	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id", "host"} {
-		if f := r.Descriptor().Fields().ByName(name); f != nil && !f.IsList() && r.Has(f) {
-			return r.Get(f).String()
-		}
-	}
-	return ""
 }
 
 func (i serverInterceptor) begin(ctx context.Context, s connect.Spec, h http.Header) (context.Context, context.CancelFunc) {
@@ -410,13 +357,13 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		ctx, cancel := i.begin(ctx, req.Spec(), req.Header())
 		defer cancel()
-		ctx = context.WithValue(ctx, kindKey{}, new(sync.Map))
+		ctx, audit := BeginAudit(ctx, i.calls, req.Any())
 		who := CallerOf(ctx)
 		if who.Grant.ended() {
 			return nil, toConnect(fmt.Errorf("the login of user %q has ended: %w", who.Name, atoll.ErrDenied))
 		}
 		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
-			i.noted(ctx, req, nil, err)
+			audit.Refused(ctx, err)
 			return nil, i.failure(err)
 		}
 		var resp connect.AnyResponse
@@ -428,9 +375,10 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			return resp.Any(), i.rights.Conceal(ctx, who, resp.Any())
 		})
 		if err != nil {
+			endAudit(ctx, audit, nil, err)
 			return nil, i.failure(err)
 		}
-		i.noted(ctx, req, resp.Any(), nil)
+		endAudit(ctx, audit, resp.Any(), nil)
 		return resp, nil
 	}
 }
@@ -443,7 +391,12 @@ func (i serverInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFun
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		ctx, cancel := i.begin(ctx, conn.Spec(), conn.RequestHeader())
 		defer cancel()
-		return i.failure(next(ctx, &authorizedConn{conn, ctx, i.rights, CallerOf(ctx)}))
+		stream := &authorizedConn{StreamingHandlerConn: conn, ctx: ctx, rights: i.rights, calls: i.calls, who: CallerOf(ctx)}
+		err := next(ctx, stream)
+		if stream.audit != nil {
+			endAudit(ctx, *stream.audit, nil, err)
+		}
+		return i.failure(err)
 	}
 }
 
@@ -452,7 +405,9 @@ type authorizedConn struct {
 	connect.StreamingHandlerConn
 	ctx    context.Context // of the call
 	rights Rights
+	calls  Auditor
 	who    Caller
+	audit  *Audit // It is set once a request has been allowed.
 }
 
 // Receive implements connect.StreamingHandlerConn.
@@ -460,5 +415,11 @@ func (c *authorizedConn) Receive(msg any) error {
 	if err := c.StreamingHandlerConn.Receive(msg); err != nil {
 		return err
 	}
-	return toConnect(c.rights.Authorize(c.ctx, c.who, msg))
+	_, audit := BeginAudit(c.ctx, c.calls, msg)
+	if err := c.rights.Authorize(c.ctx, c.who, msg); err != nil {
+		audit.Refused(c.ctx, err)
+		return toConnect(err)
+	}
+	c.audit = &audit
+	return nil
 }

@@ -23,12 +23,6 @@ const keyAlerts = root + "alerts"
 // MaxAlerts is how many alerts an AlertLog holds.
 const MaxAlerts = 100
 
-// Webhook is where the cluster's problems are sent. The zero Webhook is none.
-type Webhook struct {
-	URL string    `json:"url"` // The URL is a secret.
-	Set time.Time `json:"set"`
-}
-
 // Alert is one occurrence of a problem.
 type Alert struct {
 	ID        string    `json:"id"`

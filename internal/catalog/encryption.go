@@ -226,6 +226,9 @@ func (c *Catalog) FinishRotation(ctx context.Context, ring *crypt.Keyring) (chan
 	if err == nil {
 		err = c.WrapAccessKeys(ctx, ring)
 	}
+	if err == nil {
+		err = c.WrapWebhook(ctx, ring)
+	}
 	if err = cmp.Or(err, stuck); err == nil && len(e.Former) > 0 {
 		err = c.putEncryption(ctx, Encryption{Key: e.Key, Rev: e.Rev})
 	}

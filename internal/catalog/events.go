@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,36 +27,50 @@ type Event struct {
 	Related    string     `json:"related,omitempty"`     // a second medium's name
 
 	Address string `json:"address,omitempty"` // The client's request came from here.
+
+	Class EventClass `json:"class,omitempty"` // Releases up to 0.4.0 neither write nor read it.
 }
 
 const (
-	// KeepEvents is how many events the cluster remembers.
+	// KeepEvents is how many events of each class the cluster remembers, other than flushes and refusals.
 	KeepEvents = 5000
 	// FlushEvent is the kind of a database's flush. Applications flush all day, so these events have a limit of their own.
-	FlushEvent  = "flush"
-	keepFlushes = 1000
+	FlushEvent = "flush"
+	// MaxEventsAtOnce is how many events one call of Note takes. It is below etcd's limit for a transaction.
+	MaxEventsAtOnce = 120
 	// maxEventText bounds what is kept of each text of an event.
 	maxEventText = 500
 	trimAtOnce   = 100
 )
 
-// Note records an event.
-func (c *Catalog) Note(ctx context.Context, e Event) error {
-	if e.Time.IsZero() {
-		e.Time = c.now()
-	}
+// Clip shortens the event's texts to what is kept of them.
+func (e *Event) Clip() {
 	for _, s := range []*string{&e.Text, &e.Object, &e.Actor, &e.Server, &e.Version, &e.Related, &e.Address} {
 		if len(*s) > maxEventText {
-			*s = strings.ToValidUTF8((*s)[:maxEventText], "") + "…"
+			*s = strings.ToValidUTF8((*s)[:maxEventText-len("…")], "") + "…"
 		}
+	}
+}
+
+// Note records 1 to MaxEventsAtOnce events, all or none.
+func (c *Catalog) Note(ctx context.Context, events ...Event) error {
+	if len(events) == 0 || len(events) > MaxEventsAtOnce {
+		return fmt.Errorf("record %d events at once: %w", len(events), atoll.ErrInvalid)
 	}
 	ctx, done := bound(ctx)
 	defer done()
 	w := c.mark()
-	key := eventPrefix + EventID(e.Time) + w
-	_, _, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, e)}}, Read: []string{key}})
+	var puts []Op
+	for i, e := range events {
+		if e.Time.IsZero() {
+			e.Time = c.now()
+		}
+		e.Clip()
+		puts = append(puts, Op{Key: fmt.Sprintf("%s%s%s%02x", eventPrefix, EventID(e.Time), w[2:], i), Value: encode(w, e)})
+	}
+	_, _, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: puts[0].Key}}, Then: puts, Read: []string{puts[0].Key}})
 	if err != nil {
-		return fmt.Errorf("record event: %w", err)
+		return fmt.Errorf("record events: %w", err)
 	}
 	return nil
 }
@@ -124,7 +137,7 @@ func (c *Catalog) FollowEvents(ctx context.Context, rev int64, fn func(Event) er
 	return fmt.Errorf("follow events: %w", atoll.ErrClosed)
 }
 
-// TrimEvents forgets all but the newest keep events and the newest flushes, and returns how many went.
+// TrimEvents forgets what exceeds keep events in a class, or the limit of flushes and of refusals. It returns how many went.
 func (c *Catalog) TrimEvents(ctx context.Context, keep int) (int, error) {
 	ctx, done := bound(ctx)
 	defer done()
@@ -132,21 +145,16 @@ func (c *Catalog) TrimEvents(ctx context.Context, keep int) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("trim events: %w", err)
 	}
-	var flushes, others []KeyValue
-	for _, kv := range kvs {
-		e, err := decodeEvent(kv)
-		if err == nil && e.Kind == FlushEvent {
-			flushes = append(flushes, kv)
-		} else {
-			others = append(others, kv)
-		}
+	events := make([]Event, len(kvs))
+	for i, kv := range kvs {
+		events[i], _ = decodeEvent(kv) // A damaged one counts as the cluster's.
 	}
-	old := slices.Concat(others[:max(0, len(others)-keep)], flushes[:max(0, len(flushes)-keepFlushes)])
+	old := surplusEvents(events, keep)
 	for gone := 0; gone < len(old); {
 		part := old[gone:min(gone+trimAtOnce, len(old))]
-		t := Txn{Read: []string{part[0].Key}}
-		for _, kv := range part {
-			t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
+		t := Txn{Read: []string{kvs[part[0]].Key}}
+		for _, i := range part {
+			t.Then = append(t.Then, Op{Key: kvs[i].Key, Delete: true})
 		}
 		if _, _, err := c.commit(ctx, "", t); err != nil {
 			return gone, fmt.Errorf("trim events: %w", err)

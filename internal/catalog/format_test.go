@@ -38,6 +38,8 @@ func golden() []any {
 		&Schedule{Medium: 7, Spec: "hourly=1", Last: map[string]time.Time{"hourly": at}, NotBefore: at},
 		&Overrides{Webhook: Webhook{URL: "u", Set: at}},
 		&AlertLog{Webhook: at, Tested: true, Alerts: []Alert{{ID: "i", Problem: Problem{Code: "c", Severity: SeverityNote, Text: "t"}, Began: at, Ended: at, Announced: true}}},
+		&Overrides{Webhook: Webhook{Set: at, Sealed: []byte{1}, Key: []byte{2}}},
+		&Event{Time: at, Kind: "call", Text: "t", Actor: "u", Address: "a", Class: UserEvents},
 	}
 }
 

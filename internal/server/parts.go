@@ -91,7 +91,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.onStop(s.control.Backend.Close)
 	mirrors := mirror.New(mirror.Options{
 		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads,
-		Background: s.users, Log: s.log,
+		Background: s.users, Note: s.events.Note, Log: s.log,
 	})
 	s.control.Mirrors = mirrors
 	if s.opts.offline {
@@ -115,7 +115,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 
 func (s *Server) newControl() {
 	s.monitor = health.New(health.Options{
-		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net,
+		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net, Keys: s.keys,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
 		Jobs: s.jobs, Data: s.cfg.Data, Replicas: s.cfg.Replicas,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, PingRedis: s.redis.Ping, Demo: s.opts.Demo,

@@ -347,6 +347,7 @@ func (s *Server) openCatalog(ctx, _ context.Context) error {
 
 func (s *Server) guardCatalog(_, _ context.Context) error {
 	s.onStop(s.membership.GuardCatalog())
+	s.onStop(s.events.Drain) // The frontends have closed by then.
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/gateway/s3"
 )
 
 const (
@@ -214,11 +215,39 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 			return fmt.Errorf("bucket %q: %w", rec.Name, err)
 		}
 		if next.Owner != rec.Owner || !maps.Equal(next.Props, rec.Props) {
-			rec, err = g.cat.UpdateMedium(ctx, next)
+			old := rec
+			if rec, err = g.cat.UpdateMedium(ctx, next); err == nil {
+				g.noteBucket(ctx, m, old, rec)
+			}
 		}
 		return err
 	})
 	return rec, err
+}
+
+// noteBucket records how a mirror has changed the access to a bucket, and its expiry.
+func (g *Manager) noteBucket(ctx context.Context, m catalog.Mirror, old, now catalog.Medium) {
+	inEffect := func(rec catalog.Medium) string {
+		if settings.IsBucket(rec) {
+			return settings.BucketRules.Of(rec)
+		}
+		return ""
+	}
+	changes := s3.ChangesBetween(inEffect(old), inEffect(now))
+	if cmp.Or(old.Owner, catalog.Root) != cmp.Or(now.Owner, catalog.Root) {
+		changes = append(changes, "change owner of bucket to "+now.Owner)
+	}
+	for _, change := range changes {
+		g.note(ctx, catalog.Event{Text: change + ", as mirror " + m.Name + " says", Object: now.Name, MediumKind: now.Kind})
+	}
+}
+
+// note records a change of rights that comes from the other cluster.
+func (g *Manager) note(ctx context.Context, e catalog.Event) {
+	if g.opts.Note != nil {
+		e.Kind = "security"
+		g.opts.Note(ctx, e)
+	}
 }
 
 // followKeys makes offered the keys that a mirror has brought.
@@ -262,7 +291,11 @@ func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 		if !k.Standby || !exists {
 			return nil
 		}
-		return g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+		err := g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+		if err == nil {
+			g.note(ctx, catalog.Event{Text: "activate access key of user " + u.Name + " from mirror " + m.Name, Object: k.ID})
+		}
+		return err
 	})
 }
 

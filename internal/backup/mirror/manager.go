@@ -55,7 +55,9 @@ type Options struct {
 	Session func() *catalog.Session
 	// Leads reports whether this server is the elected controller.
 	Leads func() bool
-	Log   *slog.Logger
+	// Note, unless nil, records an event.
+	Note func(context.Context, catalog.Event)
+	Log  *slog.Logger
 }
 
 // Manager serves the API's calls about mirrors, and follows while its server leads. Its methods

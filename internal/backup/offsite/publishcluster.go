@@ -120,7 +120,7 @@ func countLeftOut(ctx context.Context, cat *catalog.Catalog) (*LeftOut, error) {
 	ports, err := cat.RedisPorts(ctx)
 	st := cat.State()
 	l := &LeftOut{Remotes: max(len(st.Remotes)-1, 0), Mirrors: len(st.Mirrors), RedisPorts: len(ports)}
-	if st.Overrides.Webhook.URL != "" {
+	if st.Overrides.Webhook.Exists() {
 		l.Webhooks = 1
 	}
 	for _, c := range st.Certificates {

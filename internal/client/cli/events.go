@@ -26,8 +26,8 @@ func (a *App) eventsCommand() *cobra.Command {
 		GroupID: "look",
 		Long: `Show the cluster's events, oldest first: servers and nodes going up and down,
 repairs, failovers, certificate changes, refused callers, and every command that
-changed something. Dry runs are not recorded. The cluster keeps the last few
-thousand events.
+changed something. Dry runs are not recorded. The cluster keeps 5,000 changes
+by administrators, and as many by other users. Refusals displace neither.
 
 The kinds are node, server, move, medium, health, controller, security, call
 and flush.`,

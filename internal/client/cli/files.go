@@ -351,11 +351,11 @@ func (a *App) withFileQuotas(cmd *cobra.Command) {
 With a path, show the quota and usage of a directory tree, or of a user across
 the file system. Set the quota with --size or --files, or remove it with --none.
 Writes beyond the quota fail with EDQUOT; existing data is kept.`
-	cmd.Example += "\n  atoll fs quota 'photos:/*'\n  atoll fs quota photos:/2024 --size 10G --files 100000\n  atoll fs quota photos:/ --user 1000 --size 50G"
+	cmd.Example += "\n  atoll fs quota 'photos:/*'\n  atoll fs quota photos:/2024 --size 10G --files 100000\n  atoll fs quota photos:/ --uid 1000 --size 50G"
 	whole := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if size != "" || user != "" || count != 0 || none {
-			return client.Usagef("--size, --files, --user and --none take a path, such as %s:/", args[0])
+			return client.Usagef("--size, --files, --uid and --none take a path, such as %s:/", args[0])
 		}
 		return whole(cmd, args)
 	}
@@ -379,7 +379,8 @@ Writes beyond the quota fail with EDQUOT; existing data is kept.`
 	})
 	cmd.Flags().StringVar(&size, "size", "", "limit on data, such as 10G")
 	cmd.Flags().Int64Var(&count, "files", 0, "limit on the number of files and directories")
-	cmd.Flags().StringVar(&user, "user", "", "numeric user ID to use instead of the directory")
+	cmd.Flags().StringVar(&user, "uid", "", "numeric ID of a Unix user, to use instead of the directory")
+	cmd.Flags().Var(quotaUser{cmd, &user}, "user", "act as this user instead of root; a number means --uid")
 	cmd.Flags().BoolVar(&none, "none", false, "remove the quota of a path")
 }
 

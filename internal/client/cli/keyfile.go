@@ -25,7 +25,15 @@ import (
 const maxKeyFile = 16 << 20
 
 // savedKey is an access key as a file has it.
-type savedKey struct{ id, secret, token, status, expiration string }
+type savedKey struct {
+	id, secret, token, status, expiration string
+
+	parent   string // A service account belongs to this user.
+	exported bool   // MinIO's export has named that user.
+	verbatim bool   // A server has written the file, so the key is as clients send it.
+	expands  bool   // A shell would replace a part of the ID or the secret.
+	encoded  bool   // The secret is in base64.
+}
 
 // field returns the field that a name such as AWS_ACCESS_KEY_ID, secretKey or "Access key ID" stands for, or nil.
 // prefix is the beginning of the name, such as "aws".
@@ -90,6 +98,12 @@ func parseKeys(data []byte) ([]savedKey, error) {
 	if err != nil {
 		return nil, err
 	}
+	keys, err := keysInText(text)
+	markEncoded(keys, text)
+	return keys, err
+}
+
+func keysInText(text string) ([]savedKey, error) {
 	if strings.HasPrefix(strings.TrimLeft(text, "[ \t\n"), "{") {
 		return keysInJSON(text)
 	}
@@ -123,7 +137,11 @@ func keysInArchive(data []byte) ([]savedKey, error) {
 		}
 		text = append(text, part...)
 	}
-	return keysInJSON(string(text))
+	keys, err := keysInJSON(string(text))
+	for i := range keys {
+		keys[i].verbatim = true
+	}
+	return keys, err
 }
 
 func keysInJSON(text string) (keys []savedKey, _ error) {
@@ -152,9 +170,13 @@ func appendJSONKeys(keys []savedKey, name string, value any) []savedKey {
 		}
 	case map[string]any:
 		var k savedKey
+		first := len(keys)
 		for _, member := range slices.Sorted(maps.Keys(value)) {
 			text, _ := value[member].(string)
 			k.set(member, text)
+			if member == "parent" || member == "parentUser" {
+				k.parent, k.exported = text, member == "parent"
+			}
 			keys = appendJSONKeys(keys, member, value[member])
 		}
 		if k.status != "" {
@@ -162,6 +184,12 @@ func appendJSONKeys(keys []savedKey, name string, value any) []savedKey {
 		}
 		if k.secret != "" {
 			keys = append(keys, k)
+		}
+		// A user's state also applies to the keys within it. Ceph has the fields active and suspended.
+		if k.disabled() || value["active"] == false || value["suspended"] == true || value["suspended"] == 1.0 {
+			for i := first; i < len(keys); i++ {
+				keys[i].status = "disabled"
+			}
 		}
 	}
 	return keys
@@ -196,10 +224,12 @@ func keysInTable(text string, separator rune) (keys []savedKey) {
 func keysInSettings(text string) (keys []savedKey) {
 	byPrefix := map[string]int{}
 	var earlierIDs []string // Each key follows one with this ID in its section, if any.
+	inSection := false      // Files with sections have no variables.
 	for line := range strings.Lines(text) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), "$env:")
 		if strings.HasPrefix(line, "[") {
 			clear(byPrefix)
+			inSection = inSection || !strings.HasPrefix(line, "[ ") && !strings.HasPrefix(line, "[[") // Those begin a shell's tests.
 		}
 		end := strings.IndexAny(line, "=:")
 		if end < 0 || line[0] == '#' || line[0] == ';' {
@@ -223,7 +253,13 @@ func keysInSettings(text string) (keys []savedKey) {
 			keys = append(keys, savedKey{})
 			byPrefix[prefix] = i
 		}
-		keys[i].set(name, textfile.Value(line[end+1:]))
+		value := textfile.Value(line[end+1:])
+		keys[i].set(name, value)
+		field, _ = keys[i].field(name)
+		literal := inSection || strings.HasPrefix(strings.TrimSpace(line[end+1:]), "'")
+		if (field == &keys[i].id || field == &keys[i].secret) && !literal && expansion.MatchString(value) {
+			keys[i].expands = true
+		}
 	}
 	for i, k := range keys {
 		if k.id == "" && k.secret != "" { // It is a second secret for that ID.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,17 +66,18 @@ func fillFromKeyFile(req *atollv1.CreateAccessKeyRequest, data []byte) error {
 	if err != nil {
 		return err
 	}
+	if err := cmp.Or(k.checkLiteral(), k.checkParent(keys)); err != nil {
+		return err
+	}
 	expires, err := k.expires()
 	switch {
 	case err != nil:
 		return err
 	case k.secret == "":
 		return errors.New("the key has no secret")
-	case strings.HasPrefix(k.secret, "${") || strings.HasPrefix(k.secret, "$("):
-		return errors.New("the key's secret is a variable or a command; put its value there")
 	case k.token != "":
 		return errors.New("the key has a session token, and temporary keys cannot be imported")
-	case slices.Contains([]string{"disabled", "off", "inactive"}, strings.ToLower(k.status)):
+	case k.disabled():
 		return errors.New("the key is disabled")
 	case expires.IsZero() || req.Life != nil:
 	case time.Until(expires) <= 0:
@@ -104,6 +106,8 @@ func chooseKey(keys []savedKey, id string) (savedKey, error) {
 	switch {
 	case len(ids) == 0:
 		return savedKey{}, errors.New("no access key found; want MinIO's IAM export, or JSON, CSV or settings with names such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	case len(chosen) == 0 && slices.ContainsFunc(keys, func(k savedKey) bool { return k.encoded }):
+		return savedKey{}, errEncodedKey
 	case len(chosen) == 0, id == "" && len(ids) > 1:
 		return savedKey{}, fmt.Errorf("choose one of its keys with --id: %s", strings.Join(ids, ", "))
 	case len(chosen) > 1:

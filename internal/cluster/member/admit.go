@@ -44,7 +44,7 @@ func (s *Membership) Join(ctx context.Context, r *atollv1.JoinRequest) (*atollv1
 	}
 	resp, err := s.admit(ctx, ca, r)
 	if errors.Is(err, atoll.ErrDenied) {
-		s.note(ctx, catalog.Event{Kind: "security", Level: "warn", Text: "server not admitted: " + err.Error()})
+		s.note(ctx, catalog.Event{Kind: "security", Level: "warn", Class: catalog.RefusalEvents, Text: "server not admitted: " + err.Error()})
 	}
 	return resp, err
 }

@@ -231,7 +231,7 @@ func (g *Gateway) serveCall(r *http.Request, fn callFunc, strict bool, out *repl
 	ctx, cancel := context.WithTimeout(r.Context(), g.o.Deadline)
 	defer cancel()
 	if g.authenticate(ctx, in) == nil { // the call reports a failure, in its place among Curve's checks
-		ctx = actingAs(ctx, in.Owner)
+		ctx = serving(ctx, in.Owner)
 		if in.Discover && g.o.Servers != nil {
 			out.Cluster, out.Servers = dashed(g.o.Cluster), g.o.Servers()
 		}

@@ -18,6 +18,11 @@ func actingAs(ctx context.Context, user string) context.Context {
 	return api.WithCaller(ctx, principal(user).Caller())
 }
 
+// serving is actingAs for the user of a request, whom its events name.
+func serving(ctx context.Context, user string) context.Context {
+	return actingAs(api.WithUser(ctx, user, principal(user).Admin), user)
+}
+
 // asGateway returns a context for what the gateway needs of all users: passwords, the recycle bin,
 // and the lists of snapshots and tasks, which Curve selects by who made them.
 func asGateway(ctx context.Context) context.Context { return actingAs(ctx, rootUser) }

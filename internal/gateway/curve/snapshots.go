@@ -126,7 +126,7 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 		ctx, cancel := context.WithTimeout(r.Context(), snapDeadlineTimes*g.o.Deadline)
 		defer cancel()
 		if err = g.authenticateREST(ctx, r, q, strict); err == nil {
-			err = act.run(actingAs(ctx, q.Get("User")), g, name, q, out)
+			err = act.run(serving(ctx, q.Get("User")), g, name, q, out)
 		}
 	}
 	code := snapCodeOf(err)

@@ -62,6 +62,8 @@ type Backend interface {
 type Gateway struct {
 	// CopyLabel, if set, returns the label that a copy gets for its original's.
 	CopyLabel func(string) string
+	// Note, if set, records an event about a file system. The text names no paths, since viewers read it.
+	Note func(ctx context.Context, name, text string)
 
 	b      Backend
 	log    *slog.Logger
@@ -109,6 +111,13 @@ type request struct {
 func (q *request) medium() string {
 	name, _, _ := strings.Cut(q.name, "@")
 	return name
+}
+
+// note records what the request has done to its file system.
+func (q *request) note(format string, args ...any) {
+	if q.Note != nil {
+		q.Note(q.ctx, q.medium(), fmt.Sprintf(format, args...))
+	}
 }
 
 // ServeHTTP implements http.Handler.

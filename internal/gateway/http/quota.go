@@ -56,6 +56,7 @@ func (q *request) setQuota() error {
 	if err := q.c.SetQuota(id, quota); err != nil {
 		return q.about(q.path, err)
 	}
+	q.note("set a quota within file system to %d bytes and %d files", quota.Bytes, quota.Files)
 	q.w.WriteHeader(nethttp.StatusNoContent)
 	return nil
 }

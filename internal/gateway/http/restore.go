@@ -39,6 +39,9 @@ func (q *request) restore(a *fs.Attr, to *request) error {
 	half := len(buf) / 2
 	r := restorer{transfer{from: q, to: to, labels: true, exact: true, restoring: true, source: localSource{q, buf[:half]}, made: map[uint64]uint64{}}, buf[half:]}
 	current, err := to.find(to.path, false)
+	if to.path == "" { // It is recorded first, because an interrupted restore may have replaced some files.
+		q.note("restore all files of file system from version %s", strings.TrimPrefix(q.name, q.medium()+"@"))
+	}
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 	case err == nil && !a.IsDir():

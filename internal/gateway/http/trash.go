@@ -31,5 +31,6 @@ func (q *request) setTrash() error {
 	if err := q.c.SetTrash(time.Duration(days) * dayLong); err != nil {
 		return q.about("", err)
 	}
+	q.note("keep deleted files of file system for %dd", days)
 	return q.trash()
 }

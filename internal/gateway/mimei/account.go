@@ -1,7 +1,9 @@
 package mimei
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -144,7 +146,11 @@ func (c calls) GrantService(ctx context.Context, sid, uid, service string, terms
 			return fail(mimei.ErrArg, "term %s of service %s is %q; want true or false, or a number of media or bytes", name, service, shorten(v))
 		}
 	}
-	return c.s.note(ctx, func(tx *db.Tx) error { return writeMap(tx, keyService(service), []byte(uid), terms) })
+	err = c.s.note(ctx, func(tx *db.Tx) error { return writeMap(tx, keyService(service), []byte(uid), terms) })
+	if err == nil {
+		c.s.noteChange(ctx, nil, fmt.Sprintf("grant MiMei service %s to %s with %v", service, cmp.Or(uid, "all users"), terms))
+	}
+	return err
 }
 
 // terms returns what a user may ask for.

@@ -45,7 +45,7 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 	if !ok {
 		return nil, fail(mimei.ErrUnsupported, "there is no call %q", name)
 	}
-	s.noteUser(ctx, args)
+	ctx = s.noteUser(ctx, args)
 	if err := chargeOf(ctx).grow(ctx, valueBytes*countValues(args)); err != nil {
 		return nil, err
 	}

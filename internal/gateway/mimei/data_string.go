@@ -2,6 +2,7 @@ package mimei
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"unicode/utf8"
 
@@ -266,6 +267,9 @@ func (c calls) DBSize(ctx context.Context, dbsid string) (n int64, err error) {
 // Flush removes all keys and returns how many there were.
 func (c calls) Flush(ctx context.Context, dbsid string) (n int64, err error) {
 	h, d, err := c.s.database(ctx, dbsid, true)
+	if err == nil || errors.As(err, new(*elsewhere)) {
+		c.s.noteFlush(ctx, dbsid)
+	}
 	if err != nil {
 		return 0, err
 	}

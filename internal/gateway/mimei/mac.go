@@ -426,6 +426,7 @@ func (c calls) MMClean(ctx context.Context, sid string, hours int) (int, error) 
 	if hours < 0 {
 		return 0, fail(mimei.ErrArg, "%d hours: want 0 or more", hours)
 	}
+	c.s.noteChange(ctx, nil, fmt.Sprintf("delete the MiMei files that nothing has referred to for %dh", hours))
 	return c.s.clean(ctx, time.Duration(min(hours, maxGraceHours))*time.Hour)
 }
 

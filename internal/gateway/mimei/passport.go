@@ -155,7 +155,11 @@ func (c calls) SignPPT(ctx context.Context, sid string, m map[string]string, per
 	if x.limited {
 		return "", fail(mimei.ErrRight, "the session's passport is not for %q, so it signs no others", forSelf)
 	}
-	return c.s.sign(ctx, x.user, m, period)
+	ppt, err := c.s.sign(ctx, x.user, m, period)
+	if err == nil {
+		c.s.noteChange(ctx, nil, "sign a MiMei passport")
+	}
+	return ppt, err
 }
 
 // RequestService tells what the user of a passport may ask of this cluster: the terms of

@@ -1,8 +1,10 @@
 package mimei
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
@@ -159,6 +161,9 @@ func (c calls) MMSetRight(ctx context.Context, sid, mid, member string, right ui
 		}
 		return nil
 	})
+	if err == nil {
+		c.s.noteChange(ctx, r, fmt.Sprintf("set MiMei rights of %s to %#x", cmp.Or(member, "everyone and the groups"), right))
+	}
 	return err
 }
 

@@ -38,6 +38,7 @@ const (
 // Options are what a service is made of.
 type Options struct {
 	Backend Backend
+	Events  Events // Events may be nil.
 	// Idle is how long sessions and handles stay without a call; an hour if 0.
 	Idle time.Duration
 	// Memory bounds the bytes of all requests and replies together; 128 MiB if nil.
@@ -59,6 +60,7 @@ type Options struct {
 // Service answers the calls of MiMei. All methods may be called concurrently.
 type Service struct {
 	backend   Backend
+	events    Events
 	idle      time.Duration
 	clock     *clock.Clock
 	log       *slog.Logger
@@ -112,6 +114,7 @@ func Open(o Options) *Service {
 	s.maxOpen = cmp.Or(o.MaxOpen, math.MaxInt)
 	s.clock = clock.OrMachine(o.Clock)
 	s.seal = newSeal()
+	s.events = o.Events
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}

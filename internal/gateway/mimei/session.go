@@ -46,10 +46,10 @@ func (s *Service) session(id string) (*session, error) {
 	return x, nil
 }
 
-// noteUser tells the listener if a call begins with a user's session or handle.
-func (s *Service) noteUser(ctx context.Context, args []any) {
+// noteUser tells the listener if a call begins with a user's session or handle. It returns a context whose events name that user.
+func (s *Service) noteUser(ctx context.Context, args []any) context.Context {
 	if len(args) == 0 {
-		return
+		return ctx
 	}
 	id, _ := args[0].(string)
 	s.mu.Lock()
@@ -60,7 +60,9 @@ func (s *Service) noteUser(ctx context.Context, args []any) {
 	s.mu.Unlock()
 	if x != nil && !x.guest {
 		api.Authenticated(ctx)
+		return api.WithUser(ctx, x.name, x.admin)
 	}
+	return ctx
 }
 
 // known is session for what guests may not do.
@@ -255,6 +257,7 @@ func (c calls) Register(ctx context.Context, par ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	ctx = api.WithUser(ctx, x.name, x.admin || isLocal(ctx))
 	err = c.s.backend.Register(WithPrincipal(ctx, auth.Principal{Name: x.name, Admin: x.admin || isLocal(ctx)}), who.Name, who.Password)
 	if errors.Is(err, atoll.ErrDenied) {
 		err = fail(mimei.ErrRight, "only administrators make users; give the session of one as the fourth argument")

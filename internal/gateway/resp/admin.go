@@ -865,6 +865,13 @@ func (s *Server) noteFlush(user, addr, name string) {
 	}
 }
 
+// noteReplaced reports that a client has given a database other contents.
+func (s *Server) noteReplaced(user, addr, name, how string) {
+	if s.o.Replaced != nil {
+		s.o.Replaced(user, addr, name, how)
+	}
+}
+
 // flushall clears the numbered databases; others have names because they matter.
 func (c *conn) flushall(tx *db.Tx, a [][]byte) {
 	if !flushArgs(a) {

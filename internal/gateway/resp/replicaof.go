@@ -94,7 +94,7 @@ func (s *Server) Drain() {
 // atPrimary runs work outside of the loop if this server is the primary of the selected database. work gets the
 // database and its follower, either of which may be missing. Otherwise atPrimary forwards the command.
 func (c *conn) atPrimary(a [][]byte, create bool, work func(o opened, f *follower) (reply func())) {
-	s, g, relayed := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto}, c.relayed
+	s, g, relayed := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto, Addr: c.clientAddr}, c.relayed
 	cloneAll(a)
 	a = slices.Clone(a)
 	c.leaveFar()
@@ -145,6 +145,9 @@ func (c *conn) replicaof(_ *db.Tx, a [][]byte) {
 	c.atPrimary(a, true, func(o opened, old *follower) func() {
 		o.leave()
 		remark, err := f.start(old)
+		if err == nil {
+			f.s.noteReplaced(f.user, c.clientAddr, f.name, "replace database by following "+f.source.address())
+		}
 		return func() {
 			switch {
 			case errors.Is(err, errLink) || errors.As(err, new(refusal)):

@@ -47,7 +47,7 @@ func (c *conn) swapdb(_ *db.Tx, a [][]byte) {
 		c.ok()
 	default:
 		s := c.l.s
-		r := &swapRequest{user: c.user, low: strconv.FormatInt(low, 10), high: strconv.FormatInt(high, 10), relayed: c.relayed}
+		r := &swapRequest{user: c.user, addr: c.clientAddr, low: strconv.FormatInt(low, 10), high: strconv.FormatInt(high, 10), relayed: c.relayed}
 		r.wanted, c.endSwap = context.WithCancel(s.running)
 		if c.half {
 			c.cancelSwap()
@@ -129,13 +129,16 @@ func (s *Server) swap(r *swapRequest) (reply string, err error) {
 	}
 	err = await.Primary(ctx, false, func() (_ await.Outcome, err error) {
 		reply, err = "+OK", s.o.Swap(ctx, r.user, "db"+r.low, "db"+r.high)
+		if err == nil || errors.Is(err, ErrUnknownOutcome) {
+			s.noteReplaced(r.user, r.addr, "db"+r.low, "swap database with number "+r.high)
+		}
 		var there *Elsewhere
 		if r.relayed || !errors.As(err, &there) {
 			return await.Done, err
 		}
 		life, cancel := context.WithTimeout(r.wanted, forwardedSwapLimit) // The session's end calls the swap off.
 		defer cancel()
-		out, outcome, err := there.runOnce(ctx, life, guest{User: r.user, DB: "db" + r.low, Proto: 2}, words("SWAPDB", r.low, r.high))
+		out, outcome, err := there.runOnce(ctx, life, guest{User: r.user, DB: "db" + r.low, Proto: 2, Addr: r.addr}, words("SWAPDB", r.low, r.high))
 		switch outcome {
 		case await.NotSent:
 			return outcome, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)

@@ -24,6 +24,7 @@ var errResent = errors.New("the same SWAPDB of a client that has hung up may yet
 // swapRequest is a SWAPDB that has no answer yet.
 type swapRequest struct {
 	user      string
+	addr      string          // This is the client's address.
 	low, high string          // These are the numbers of the databases.
 	relayed   bool            // Another server has forwarded the request.
 	wanted    context.Context // This context ends when the client hangs up.

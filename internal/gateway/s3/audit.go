@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -20,7 +21,7 @@ func (q *request) withOrigin() context.Context {
 		o.Address = q.r.Header.Get(headerClient)
 	}
 	if q.key != nil {
-		o.User = q.key.User
+		o.User, o.Admin = q.key.User, q.key.Admin
 	}
 	return api.WithOrigin(q.ctx, o)
 }
@@ -32,7 +33,39 @@ func (q *request) note(text string) {
 	}
 }
 
-// ChangesSince describes how public access and expiry differ from older rules. It names no keys or prefixes, since those
+// count is note for what a client may do to each of many objects.
+func (q *request) count(text string) {
+	if q.Count != nil {
+		q.Count(context.WithoutCancel(q.withOrigin()), q.bucket.Name, text)
+	}
+}
+
+// noteOutcome records what an operation has done to rights and locks. One that changes the bucket itself gets an event
+// with its name, unless it describes its changes itself.
+func (q *request) noteOutcome(err error) {
+	if q.bypassed {
+		q.count("bypass governance retention in bucket")
+	}
+	if err == nil && q.publishes {
+		q.count("make an object public by its ACL in bucket")
+	}
+	if err == nil && q.op.writes && q.op.scope == rulesScope && !q.described {
+		q.note(q.op.name + " on bucket")
+	}
+}
+
+// ChangesBetween is ChangesSince for rules in their stored form. Those that cannot be read serve no request, and count as none.
+func ChangesBetween(old, now string) []string {
+	var rules [2]Rules
+	for i, text := range []string{old, now} {
+		if json.Unmarshal([]byte(text), &rules[i]) != nil {
+			rules[i] = Rules{}
+		}
+	}
+	return rules[1].ChangesSince(&rules[0])
+}
+
+// ChangesSince describes how access and expiry differ from older rules. It names no keys or prefixes, since those
 // who read events may have no access to the bucket.
 func (r *Rules) ChangesSince(old *Rules) (changes []string) {
 	switch {
@@ -43,6 +76,18 @@ func (r *Rules) ChangesSince(old *Rules) (changes []string) {
 		changes = append(changes, "make bucket public")
 	default:
 		changes = append(changes, "change what is public in bucket")
+	}
+	if len(changes) == 0 && (r.Policy != old.Policy || !slices.Equal(r.Suspended, old.Suspended)) {
+		changes = append(changes, "change policy of bucket")
+	}
+	if r.PublicACL != old.PublicACL {
+		changes = append(changes, "set ACL of bucket to "+map[bool]string{true: aclPublic, false: aclPrivate}[r.PublicACL])
+	}
+	if !reflect.DeepEqual(r.Block, old.Block) {
+		changes = append(changes, "change public access block of bucket")
+	}
+	if !reflect.DeepEqual(r.CORS, old.CORS) {
+		changes = append(changes, "change CORS rules of bucket")
 	}
 	switch {
 	case reflect.DeepEqual(r.Lifecycle, old.Lifecycle):

@@ -38,7 +38,7 @@ type Rules struct {
 }
 
 func (q *request) configure(status int, change func(*Rules)) error {
-	q.committed = true
+	q.committed, q.described = true, true
 	err := q.Backend.Configure(q.withOrigin(), q.bucket, change)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = errNoSuchBucket
@@ -108,7 +108,7 @@ func (q *request) createBucket() error {
 			return err
 		}
 		q.committed = true
-		if err = q.Backend.Create(q.ctx, q.key, q.bucketName); errors.Is(err, atoll.ErrExist) {
+		if err = q.Backend.Create(q.withOrigin(), q.key, q.bucketName); errors.Is(err, atoll.ErrExist) {
 			b, err = q.findBucket(q.bucketName)
 		} else {
 			isNew = true
@@ -151,9 +151,9 @@ func (q *request) deleteBucket() error {
 	if err := q.requireEmpty(); err != nil { // Other requests need not be held up to find that out.
 		return err
 	}
-	q.committed = true
+	q.committed, q.described = true, true
 	v, cleared := q.store.Versioning(), false
-	err := q.visit.Delete(q.ctx, func() error {
+	err := q.visit.Delete(q.withOrigin(), func() error {
 		if err := q.requireEmpty(); err != nil || !v.ObjectLock || v.Medium != q.bucket.ID {
 			return err
 		}

@@ -31,9 +31,9 @@ type source struct {
 	close  func(err error)
 }
 
-// openSource opens the object that the request names, or a span of it, if the client may read it and the conditions hold.
-func (q *request) openSource(want *span) (src source, err error) {
-	address, version, _ := strings.Cut(q.header.Get(headerCopySource), "?versionId=")
+// openNamedSource opens the object that a header names, or a span of it, if the client may read it and the conditions hold.
+func (q *request) openNamedSource(header string, want *span) (src source, err error) {
+	address, version, _ := strings.Cut(header, "?versionId=")
 	if _, err := parseVersion(version); err != nil {
 		return src, err
 	}

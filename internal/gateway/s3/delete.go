@@ -45,7 +45,10 @@ func (q *request) removeKey(key, id string, c deleteCondition) (o object, err er
 		return nil
 	}
 	if id != "" {
-		return q.store.deleteVersion(q.ctx, p, selector, t)
+		if o, err = q.store.deleteVersion(q.ctx, p, selector, t); err == nil && o.Ino != 0 && !o.Marker {
+			q.count("permanently delete a version of an object in bucket")
+		}
+		return o, err
 	}
 	if o, err = q.store.putMarker(q.ctx, p, t); err == errNoSuchKey {
 		return o, nil

@@ -109,8 +109,8 @@ type Options struct {
 	LongestLock func() time.Duration
 	// Clock dates retentions. Nil stands for the machine's.
 	Clock *clock.Clock
-	// Note, unless nil, records an event about a bucket.
-	Note func(ctx context.Context, bucket, text string)
+	// Note, unless nil, records an event about a bucket. Count does so too, and sums up repetitions.
+	Note, Count func(ctx context.Context, bucket, text string)
 }
 
 // Gateway answers S3 requests.
@@ -223,9 +223,8 @@ func (q *request) try() (err error) {
 	if err := cmp.Or(q.confirmEncryption(), q.reconcileLock()); err != nil {
 		return err
 	}
-	if err = q.op.do(q); q.bypassed {
-		q.note("bypass governance retention in bucket")
-	}
+	err = q.op.do(q)
+	q.noteOutcome(err)
 	if _, ok := errors.AsType[*apiError](err); ok && q.op.name != "DeleteBucket" {
 		if err := q.store.SyncObjects(); err != nil { // The refusal may rest on another request's change (OB2).
 			return err

@@ -28,6 +28,7 @@ func (q *request) checkObjectACL(acl string) error {
 		return accessDenied("The bucket's owner has not allowed the ACL public-read. The owner can set a bucket policy that covers this key, or " +
 			"a public access block: BlockPublicAcls=false makes such objects public, and IgnorePublicAcls=true keeps them private.")
 	}
+	q.publishes = acl == aclPublic && q.op.aclAction() != "" && q.bucket.allowsPublicObjects()
 	return nil
 }
 

@@ -147,6 +147,7 @@ func (q *request) checkLength(length time.Duration) error {
 }
 
 func (q *request) putLockConfiguration() error {
+	q.described = true
 	var c lockConfiguration
 	if err := q.readXML(&c, maxRulesBody); err != nil {
 		return err
@@ -383,7 +384,7 @@ func (q *request) putLegalHold() error {
 		return err
 	}
 	if lifts {
-		q.note("lift a legal hold in bucket")
+		q.count("lift a legal hold in bucket")
 	}
 	return q.finish(http.StatusOK)
 }

@@ -2,7 +2,9 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -58,14 +60,28 @@ type statement struct {
 
 func malformedPolicy(why string) error { return refuse(400, "MalformedPolicy", "%s", why) }
 
+// policyFault names the field that keeps valid JSON from being a policy.
+func policyFault(err error) error {
+	if wrong, is := errors.AsType[*json.UnmarshalTypeError](err); is {
+		return refuse(400, "MalformedPolicy", "The policy has a JSON %s where that is not allowed, at %.80q.", wrong.Value, cmp.Or(wrong.Field, "its top level"))
+	}
+	return refuse(400, "MalformedPolicy", "The policy has an %.100s.", strings.TrimPrefix(err.Error(), "json: ")) // It says "unknown field" and the name.
+}
+
 // decodePolicy returns a policy's statements, with their actions in lower case.
 func decodePolicy(text []byte) ([]statement, error) {
 	var policy struct {
 		Version, ID string
 		Statement   oneOrMore[statement]
 	}
-	if !json.Valid(text) || decodeStrictly(text, &policy) != nil || len(policy.Statement) == 0 {
-		return nil, malformedPolicy("The policy is not JSON with at least one statement.")
+	if !json.Valid(text) {
+		return nil, malformedPolicy("The policy is not JSON.")
+	}
+	if err := decodeStrictly(text, &policy); err != nil {
+		return nil, policyFault(err)
+	}
+	if len(policy.Statement) == 0 {
+		return nil, malformedPolicy("The policy has no statement.")
 	}
 	for _, s := range policy.Statement {
 		for i, action := range s.Action {

@@ -47,6 +47,8 @@ type request struct {
 	unreadable error // unreadable is the refusal for a client that may list the object but not read it.
 
 	bypassed  bool // The request has overridden a retention in governance mode.
+	publishes bool // The request gives an object the ACL public-read, and that counts.
+	described bool // The operation records its own events.
 	committed bool // The request may have changed something, so it must not be retried.
 	status    int  // status is 0 until the answer begins.
 	stalling  bool // keepAlive has begun the answer.

@@ -169,6 +169,7 @@ func (q *request) getVersioning() error {
 }
 
 func (q *request) putVersioning() error {
+	q.described = true
 	var c struct {
 		Status, MfaDelete string
 		Other             unknown `xml:",any"`

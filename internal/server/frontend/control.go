@@ -2,10 +2,12 @@ package frontend
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 )
@@ -30,7 +32,7 @@ type Control struct {
 // NewControl returns a Control that authorizes each call before it passes it to b.
 func NewControl(b Backend) *Control { return &Control{b: b} }
 
-// As returns a Control whose calls are authorized for who. Events still name the context's caller.
+// As returns a Control whose calls are authorized for who. Events still name the context's origin.
 func (c *Control) As(who auth.Principal) *Control { return &Control{b: c.b, as: &who} }
 
 func (c *Control) caller(ctx context.Context) api.Caller {
@@ -42,10 +44,37 @@ func (c *Control) caller(ctx context.Context) api.Caller {
 
 // checked makes a call that is authorized as the request r.
 func checked[Q, R any](ctx context.Context, c *Control, r *Q, call func(context.Context, *Q) (*R, error)) (*R, error) {
-	if err := c.b.Authorize(ctx, c.caller(ctx), r); err != nil {
-		return nil, err
+	return audited(ctx, c, r, c.b.Authorize(ctx, c.caller(ctx), r), call)
+}
+
+// audited makes a call unless it was refused. A call that changes something leaves the same event as in the API.
+func audited[Q, R any](ctx context.Context, c *Control, r *Q, refusal error, call func(context.Context, *Q) (*R, error)) (*R, error) {
+	if api.OriginOf(ctx) == (api.Origin{}) {
+		if refusal == nil && isRoutine(r) {
+			return call(ctx, r)
+		}
+		who := c.caller(ctx)
+		ctx = api.WithUser(ctx, who.Name, who.Root)
 	}
-	return call(ctx, r)
+	ctx, audit := api.BeginAudit(ctx, c.b, r)
+	if refusal != nil {
+		if audit.Changes() && errors.Is(refusal, atoll.ErrDenied) {
+			audit.Refused(ctx, refusal)
+		}
+		return nil, refusal
+	}
+	out, err := call(ctx, r)
+	audit.Ended(ctx, out, err)
+	return out, err
+}
+
+// isRoutine reports whether a gateway makes a call in the course of serving data, without a client that has asked for it.
+func isRoutine(request any) bool {
+	switch request.(type) {
+	case *atollv1.CreateVolumeRequest, *atollv1.MoveVolumeRequest:
+		return true
+	}
+	return false
 }
 
 // filtered is like checked, for a call whose answer must not show what belongs to other users.
@@ -132,10 +161,7 @@ func (c *Control) ResizeVolume(ctx context.Context, name string, size int64, shr
 
 // SetOwnerLimits lowers a volume's limits. It is for its owner.
 func (c *Control) SetOwnerLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
-	if err := c.requireOwner(ctx, r.Name); err != nil {
-		return nil, err
-	}
-	return c.b.SetOwnerLimits(ctx, r)
+	return audited(ctx, c, r, c.requireOwner(ctx, r.Name), c.b.SetOwnerLimits)
 }
 
 // ListVersions is the RPC of that name. It hides other users' clones, as that does.

@@ -21,6 +21,8 @@ func (refusing) Authorize(_ context.Context, who api.Caller, _ any) error {
 	return nil
 }
 
+func (refusing) Noted(context.Context, api.Call) {}
+
 // reached is deferred, and reports a call of a method without an implementation.
 func reached(t *testing.T, name string) {
 	if recover() != nil {

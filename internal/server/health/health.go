@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/periodic"
 	"github.com/atollstore/atoll/internal/base/retry"
@@ -53,7 +54,8 @@ type Options struct {
 	Media      *mediaset.Set
 	Router     *route.Router
 	Jobs       *periodic.Runner
-	Net        host.Net // Net reaches the webhook.
+	Net        host.Net       // Net reaches the webhook.
+	Keys       *crypt.Keyring // Keys decrypts its URL.
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
 	Leads   func() bool

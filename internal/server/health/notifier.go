@@ -24,6 +24,7 @@ const (
 type notifier struct {
 	s       *Monitor
 	webhook catalog.Webhook
+	url     string
 	cluster *alertTracker // cluster is nil until this server, as the leader, has read the record.
 	own     alertTracker
 
@@ -39,8 +40,17 @@ func (n *notifier) step(ctx context.Context) error {
 		n.own.Tested = true
 	}
 	defer n.publish()
-	if webhook.URL == "" {
+	if !webhook.Exists() {
 		return nil
+	}
+	if n.url == "" {
+		var err error
+		if n.url, err = webhook.Address(n.s.opts.Keys); err != nil {
+			if n.s.leads() {
+				return err
+			}
+			return nil // A server with only the role node needs no keys.
+		}
 	}
 	n.reportQuorum(ctx)
 	if !n.s.leads() {
@@ -107,7 +117,7 @@ func (n *notifier) send(ctx context.Context, m WebhookMessage) bool {
 		return false
 	}
 	m.Cluster, m.Server = n.s.cat.State().Cluster.ID.String(), n.s.session().Process().Host
-	n.failure = post(ctx, n.s.opts.Net, n.webhook.URL, m)
+	n.failure = post(ctx, n.s.opts.Net, n.url, m)
 	if n.failure == nil {
 		n.failures = 0
 		return true

@@ -21,6 +21,8 @@ func (w *Worker) stepEncryption(ctx context.Context) error {
 		err := w.cat.WrapAccessKeys(ctx, ring)
 		w.wrappedAccessKeys = err == nil
 		return err
+	case st.WebhookNeedsWrap(): // It was set before encryption began, or before the upgrade.
+		return w.cat.WrapWebhook(ctx, ring)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 
 // Noted implements api.Backend. It records the events of a call that changed something, or that was refused.
 func (b *Backend) Noted(ctx context.Context, c api.Call) {
-	for _, e := range b.eventsOf(ctx, c) {
+	for _, e := range b.eventsOf(ctx, withoutSecret(c)) {
 		e.Actor = c.Peer
 		b.note(ctx, e)
 	}
@@ -43,6 +43,10 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 	if dry, ok := c.Request.(interface{ GetDryRun() bool }); ok && dry.GetDryRun() {
 		return nil
 	}
+	if c.Failed { // The error is left out, since it may quote a secret.
+		return []catalog.Event{{Kind: "call", Text: c.What + " failed, and may have taken effect", Object: c.Object}}
+	}
+	c.What, c.Object = describeRightsCall(c)
 	switch q := c.Request.(type) {
 	case *atollv1.PurgeTrashRequest: // PurgeTrash records each medium as it deletes it.
 		return nil
@@ -71,20 +75,9 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		if !response[atollv1.ResumeDeletionResponse](c).GetPaused() {
 			return nil
 		}
-	case *atollv1.SetConfigRequest:
-		c.What = "change setting to " + cmp.Or(q.Value, "each server's own value")
-		if q.Name == webhookSetting { // Its value is a secret.
-			c.What = map[bool]string{true: "remove setting", false: "change setting"}[q.Value == ""]
-		}
 	case *atollv1.DrainHostRequest:
 		if q.Cancel {
 			c.What = "undrain host"
-		}
-	case *atollv1.CreateAccessKeyRequest:
-		key := response[atollv1.CreateAccessKeyResponse](c).GetKey()
-		c.What, c.Object = "create access key of user "+key.GetUser(), key.GetId()
-		if q.ImportId != "" {
-			c.What = "import access key of user " + key.GetUser()
 		}
 	case *atollv1.SetNodeRequest:
 		if q.DiskClass != nil {
@@ -124,7 +117,7 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.MoveToTrashRequest:
 		return q.Name, "move {kind} to the trash", ""
 	case *atollv1.RestoreTrashRequest:
-		return response[atollv1.Entry](c).GetPath(), "restore {kind} from the trash", ""
+		return response[atollv1.Entry](c).GetPath(), "restore {kind} from the trash" + either(response[atollv1.Entry](c).GetPublic(), ", as a public bucket", ""), ""
 	case *atollv1.RenameRequest:
 		return q.From, "rename {kind} to", q.To
 	case *atollv1.ResizeVolumeRequest:
@@ -149,6 +142,9 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.SetPropertiesRequest:
 		if q.Properties[api.BucketProperty] != "" && response[atollv1.Entry](c).GetPublic() { // Its old policy applies again.
 			return c.Object, "serve {kind} as a public bucket", ""
+		}
+		if value, is := q.Properties[api.BucketProperty]; is {
+			return c.Object, either(value != "", "serve {kind} as a bucket", "stop serving {kind} as a bucket"), ""
 		}
 		return c.Object, c.What + " of {kind}", ""
 	case *atollv1.SetLimitsRequest:
@@ -228,6 +224,7 @@ func (b *Backend) refusalEvents(ctx context.Context, c api.Call) []catalog.Event
 			e = b.mediumEvent(ctx, names[0], strings.Replace(c.What, "volume", "{kind}", 1))
 		}
 	}
+	e.Class = catalog.RefusalEvents
 	e.Kind, e.Level, e.Text = "security", "warn", e.Text+" refused: "+strings.TrimSuffix(c.Err.Error(), ": "+atoll.ErrDenied.Error())
 	return []catalog.Event{e}
 }

@@ -29,15 +29,21 @@ func (b *Backend) Config(ctx context.Context) ([]*atollv1.Setting, error) {
 			s.Value, s.Origin = value, "atoll config set"
 		}
 	}
-	if o.Webhook.URL != "" {
-		all = append(all, webhookMessage(o.Webhook, api.CallerOf(ctx).Root))
+	if o.Webhook.Exists() {
+		all = append(all, b.webhookMessage(o.Webhook, api.CallerOf(ctx).Root))
 	}
 	return all, nil
 }
 
 // SetConfig implements api.Backend.
 func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
-	if err := b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(ctx, o, r.Name, r.Value) }); err != nil {
+	var err error
+	if r.Name == webhookSetting {
+		err = b.setWebhook(ctx, r.Value)
+	} else {
+		err = b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(ctx, o, r.Name, r.Value) })
+	}
+	if err != nil {
 		return nil, fmt.Errorf("setting %.64q: %w", r.Name, err)
 	}
 	return &atollv1.SetConfigResponse{}, nil
@@ -46,8 +52,6 @@ func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*
 // override sets one field of o, or clears it if value is empty.
 func (b *Backend) override(ctx context.Context, o *catalog.Overrides, name, value string) (err error) {
 	switch name {
-	case webhookSetting:
-		return b.setWebhook(&o.Webhook, value)
 	case "max-lock":
 		return b.setMaxLock(ctx, o, value)
 	case "min-replicas":

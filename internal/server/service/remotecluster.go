@@ -21,6 +21,9 @@ func (b *Backend) EnsureUser(ctx context.Context, u catalog.User) (catalog.User,
 	if have, err = b.cat.CreateUser(ctx, u); errors.Is(err, atoll.ErrExist) {
 		return b.cat.User(ctx, u.Name)
 	}
+	if err == nil {
+		b.note(ctx, callEvent(u.Name, "", "create user for a mirror's buckets"))
+	}
 	return have, err
 }
 

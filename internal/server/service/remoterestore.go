@@ -310,6 +310,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err != nil {
 		return 0, naming.Named(naming.Taken("restore "+naming.KindName(m.Kind), m.Name, err), m)
 	}
+	b.noteRestored(ctx, rec, q.Remote)
 	j, err := b.cat.AddRemoteJob(ctx, b.restoreJob(q, c, rec, families))
 	if err != nil {
 		return 0, err

@@ -13,6 +13,8 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/gateway/s3"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // recordedOwner returns a medium's last known owner, or for a restore under another name that of the copy.
@@ -56,6 +58,16 @@ func (b *Backend) restoreAccess(ctx context.Context, q *atollv1.RestoreFromRemot
 		notes = append(notes, fmt.Sprintf("not restored: the bucket rules of %s: %s", m.Name, why))
 	}
 	return notes, nil
+}
+
+// noteRestored records who gets access by the restore of a medium.
+func (b *Backend) noteRestored(ctx context.Context, m catalog.Medium, remote string) {
+	b.note(ctx, callEvent(m.Name, m.Kind, "restore %s of user %s from remote %s", naming.KindName(m.Kind), cmp.Or(m.Owner, catalog.Root), remote))
+	if settings.IsBucket(m) {
+		for _, change := range s3.ChangesBetween("", settings.BucketRules.Of(m)) {
+			b.note(ctx, callEvent(m.Name, m.Kind, "%s, as its copy at remote %s says", change, remote))
+		}
+	}
 }
 
 // rulesAtLevel returns a bucket's rules without Object Lock if the format level lacks it. A store has the latest rules,
@@ -106,6 +118,7 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		r.leaveOut(err)
 		if err == nil {
 			r.out.Cluster.AccessKeys++
+			r.b.note(ctx, callEvent(k.ID, "", "restore access key of user %s", u.Name))
 		}
 	}
 	return nil

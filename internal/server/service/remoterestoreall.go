@@ -147,6 +147,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 	r.users[u.Name] = true
 	if _, err = r.b.cat.CreateUser(ctx, u); err == nil {
 		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
+		r.b.note(ctx, callEvent(u.Name, "", "restore user%s", describeRole(u.Admin, u.Viewer)))
 		if u.Admin {
 			r.note("restored the administrator %q", u.Name)
 		}

@@ -61,6 +61,7 @@ var formats = []struct{ title, file string }{
 	{"Remotes: the description of a copy", "internal/backup/offsite/metadata.go"},
 	{"Remotes: the description of a cluster", "internal/backup/offsite/cluster.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
+	{"Catalog: the webhook", "internal/catalog/webhook.go"},
 	{"Catalog: alerts for the webhook", "internal/catalog/alerts.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

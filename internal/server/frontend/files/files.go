@@ -42,6 +42,9 @@ func (f *Mounts) handler() http.Handler {
 	d := &fileGateway{mounts: f, router: f.env.Router}
 	d.web = webfiles.New(d, f.log)
 	d.web.CopyLabel = s3.PrivateLabel
+	d.web.Note = func(ctx context.Context, name, text string) {
+		f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
+	}
 	d.web.UseMemory(f.env.Memory)
 	listen.WatchDeadClients(f.env.Listen, deadClientsALPN, d.router.Servers, d.web.ReleaseDead)
 	return d

@@ -67,7 +67,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if env.Memory != nil {
 		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
 	}
-	o.Clock = env.Catalog.Clock()
+	o.Clock, o.Events = env.Catalog.Clock(), events{env.Events}
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}

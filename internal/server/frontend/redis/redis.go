@@ -101,7 +101,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, Threads: s.cfg.Threads, NewPoller: s.cfg.NewPoller}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate = s.peek, s.colocate
-	o.Origin, o.Flushed = mediaset.Origin, s.noteFlush
+	o.Origin, o.Flushed, o.Replaced = mediaset.Origin, s.noteFlush, s.noteReplaced
 	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
 	var sentinel *listen.Listener
 	if l != nil && s.cfg.Ports != (PortRange{}) && l.Addr().Network() == "tcp" {

@@ -168,6 +168,7 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 			done, err = s.gateway.Import(ctx, d, resp.ImportOptions{Database: q.Number, Overwrite: q.Overwrite, Lossy: q.Lossy}, conn.NextFile)
 			return err
 		})
+		s.noteImport(ctx, local.Rec.Name, q.Overwrite, err)
 	}
 	switch {
 	case errors.Is(err, resp.ErrNotEmpty):

@@ -29,10 +29,12 @@ func TestChangesOfRulesAreEvents(t *testing.T) {
 			{204, "PUT", "?policy", policy("a"), "", true},
 			{204, "PUT", "?policy", policy(""), "change what is public in bucket", true},
 			{204, "DELETE", "?policy", "", "make bucket private", false},
-			{200, "PUT", "?cors", `<CORSConfiguration><CORSRule><ID>"public":[{</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>`, "", false},
+			{200, "PUT", "?cors", `<CORSConfiguration><CORSRule><ID>"public":[{</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>`, "change CORS rules of bucket", false},
 			{200, "PUT", "?lifecycle", lifecycleOf(2, 4), "set expiry rules of bucket (earliest after 9d)", false}, // The gateway forwards this one.
 			{200, "PUT", "?lifecycle", lifecycleOf(2, 4), "", false},
 			{204, "DELETE", "?lifecycle", "", "remove expiry rules of bucket", false},
+			{200, "PUT", "?publicAccessBlock", "<C><BlockPublicPolicy>true</BlockPublicPolicy></C>", "change public access block of bucket", false},
+			{200, "PUT", "?versioning", "<V><Status>Enabled</Status></V>", "enable versioning of bucket", false},
 		} {
 			var from string
 			r := b.sign(b.request(step.method, step.target, step.body))
@@ -49,7 +51,7 @@ func TestChangesOfRulesAreEvents(t *testing.T) {
 			noError(t, err)
 			got = nil
 			for _, e := range events {
-				if e.Kind == "call" && e.Object == "site" && e.MediumKind == catalog.KindFS {
+				if e.Kind == "call" && e.Object == "site" && e.MediumKind == catalog.KindFS && e.Text != "create file system" {
 					got = append(got, e.Text+" "+e.Actor+" "+e.Address)
 				}
 			}
@@ -58,6 +60,9 @@ func TestChangesOfRulesAreEvents(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("the events are %q, want %q", got, want)
 		}
+		clienttest.WantEvent(t, c.primary, "create file system", "site", "alice")
+		b.want(204, "DELETE", "", "")
+		clienttest.WantEvent(t, c.primary, "move file system to the trash", "site", "alice")
 	})
 }
 

@@ -185,6 +185,11 @@ func (f *Frontend) note(ctx context.Context, bucket, text string) {
 	f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: bucket, MediumKind: catalog.KindFS})
 }
 
+// count is note for what requests may do to many objects.
+func (f *Frontend) count(ctx context.Context, bucket, text string) {
+	f.env.Events.Count(ctx, catalog.Event{Kind: "call", Text: text, Object: bucket, MediumKind: catalog.KindFS})
+}
+
 // saveRules replaces a bucket's rules, and records what that changes.
 func (b backend) saveRules(ctx context.Context, m catalog.Medium, text string) error {
 	before, err := rulesOf(m)

@@ -150,6 +150,8 @@ func (c *cluster) promoteIn(t *testing.T, other *cluster) {
 	ok(other.root.Mirrors.PromoteMirror(ctx, &atollv1.PromoteMirrorRequest{Name: "site", Force: true}))
 	carol, reader = carol.at(other.primary), reader.at(other.primary)
 	wantRules(carol)
+	clienttest.WantEvent(t, other.primary, "make bucket public, as mirror site says", "site", "")
+	clienttest.WantEvent(t, other.primary, "activate access key of user carol from mirror site", carol.id, "")
 	carol.want(200, "PUT", "new", "written")
 	reader.wantContent("new", "written")
 	reader.want(403, "PUT", "new", "refused")

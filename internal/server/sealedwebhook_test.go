@@ -1,0 +1,60 @@
+package server
+
+import (
+	"bytes"
+	"compress/gzip"
+	"io"
+	"path/filepath"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/health"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+)
+
+func TestEncryptionHidesTheWebhook(t *testing.T) {
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		receiver, ctx, ok := startWebhookReceiver(t), t.Context(), succeeds(t)
+		keys := clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "key"), "old")
+		cfg := testConfig(t, testDir(t), "--key-file", keys)
+		mustStop(t, start(t, cfg, Options{level: catalog.LevelSealedWebhook - 1}))
+		s := start(t, cfg, Options{})
+		inBackup := func() bool {
+			var backup bytes.Buffer
+			clienttest.NoError(t, s.control.BackupCluster(ctx, &backup))
+			z, err := gzip.NewReader(bytes.NewReader(backup.Bytes()[48:])) // It follows the header.
+			clienttest.NoError(t, err)
+			z.Multistream(false)
+			text, err := io.ReadAll(z)
+			clienttest.NoError(t, err)
+			return bytes.Contains(text, []byte(webhookSecret))
+		}
+		eventually(t, "encryption is on", func() bool { return s.cat.State().Encryption.Key != "" })
+		ok(s.control.SetConfig(ctx, receiver.setting()))
+		receiver.await(t, health.StatusTest, "")
+		if !inBackup() {
+			t.Error("the URL is sealed while older servers may need it")
+		}
+		ok(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{}))
+		eventually(t, "the URL is sealed", func() bool { return len(s.cat.State().Overrides.Webhook.Sealed) > 0 })
+		if inBackup() {
+			t.Error("a backup has the old URL")
+		}
+
+		second := startWebhookReceiver(t)
+		ok(s.control.SetConfig(ctx, second.setting()))
+		if inBackup() {
+			t.Error("a backup has the new URL")
+		}
+		clienttest.WriteKeys(t, keys, "new", "old")
+		ok(s.control.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
+		mustStop(t, s)
+		clienttest.WriteKeys(t, keys, "new")
+		s = start(t, cfg, Options{})
+		clienttest.NoError(t, s.session().SetProblems(ctx, []catalog.Problem{{Code: "brief", Severity: catalog.SeverityDegraded}}))
+		second.await(t, health.StatusFiring, "brief")
+	})
+}
