@@ -180,7 +180,7 @@ func overwriteDatabase(t *testing.T, s *Server, name string) {
 	conn, err := virtualtest.Dial("tcp", s.APIAddr())
 	clienttest.NoError(t, err)
 	defer conn.Close()
-	r, err := http.NewRequestWithContext(t.Context(), "POST", "http://"+s.APIAddr()+dbtransfer.Request{Name: name, Number: -1, Overwrite: true}.Address(), nil)
+	r, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+s.APIAddr()+dbtransfer.Request{Name: name, Number: -1, Overwrite: true}.Address(), nil)
 	clienttest.NoError(t, err)
 	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {dbtransfer.ImportProtocol}}
 	r.SetBasicAuth("alice", "a")

@@ -173,6 +173,7 @@ moved_whole() {
   done
   diff old.json new.json && grep -q '"team":"web"' new.json && grep -q max-age new.json &&
     [ "$(curl -fsS --compressed http://127.0.0.1:9000/site/pub/page)" = text ] &&
+    curl -fsS -o /dev/null -D - -H 'Origin: https://shop.example' http://127.0.0.1:9000/site/pub/page | grep -qi access-control-allow-origin &&
     [ "$(MC_HOST_reader=http://REPORTS01:reports-secret@127.0.0.1:9000 mc cat reader/site/report/2026)" = old ] &&
     [[ $(atoll events --object site) = *'make bucket public: site, by shop from 127.0.0.1:'*'after 30d'* ]] &&
     [[ $(atoll info site) = *public* && $(atoll ls) = *public* && $(atoll fs ls) = *public* ]]
