@@ -45,6 +45,7 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 		}
 
 		second := startWebhookReceiver(t)
+		second.refuses.Store(true) // So its test message waits for the server with only the new key.
 		ok(s.control.SetConfig(ctx, second.setting()))
 		if inBackup() {
 			t.Error("a backup has the new URL")
@@ -53,8 +54,8 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 		ok(s.control.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
 		mustStop(t, s)
 		clienttest.WriteKeys(t, keys, "new")
-		s = start(t, cfg, Options{})
-		clienttest.NoError(t, s.session().SetProblems(ctx, []catalog.Problem{{Code: "brief", Severity: catalog.SeverityDegraded}}))
-		second.await(t, health.StatusFiring, "brief")
+		second.refuses.Store(false)
+		start(t, cfg, Options{})
+		second.await(t, health.StatusTest, "")
 	})
 }

@@ -27,7 +27,7 @@ func TestCurveCallsAreEvents(t *testing.T) {
 		var made struct{ UUID string }
 		clienttest.NoError(t, json.Unmarshal([]byte(body), &made))
 		clienttest.Send(t, s, "", "GET", service+"DeleteSnapshot&UUID="+made.UUID, "")
-		clienttest.WantEvent(t, s, "delete version 1 of volume", "disk", "alice")
+		clienttest.WantEvent(t, s, "delete version gold of volume", "disk", "alice")
 		call("unlink", `{"owner":"alice","path":"/hers/disk"}`)
 		clienttest.WantEvent(t, s, "move volume to the trash", "hers/disk", "alice")
 		call("deleteforce", `{"owner":"root","password":"root_password","path":"/disk"}`)

@@ -28,12 +28,12 @@ func TestMiMeiCallsAreEvents(t *testing.T) {
 	ok(nil, c.Set(db, "k", "v"))
 	ok(c.MMBackup(me.Sid, mid, ""))
 	ok(c.Flush(db))
-	ok(nil, c.MMSetRight(me.Sid, mid, "", 0x7070707))
+	ok(nil, c.MMSetRight(me.Sid, mid, mid, 1)) // A medium's ID has the form of a user's.
 	ok(c.SignPPT(me.Sid, nil, 1))
 	ok(c.MMDelVers(me.Sid, mid, "1"))
 	ok(nil, c.MMDelete(me.Sid, mid))
 	for _, text := range []string{
-		"flushed", "set MiMei rights of everyone and the groups to 0x7070707", "delete version 1 of database", "move database to the trash",
+		"flushed", "set MiMei rights of " + mid + " to 0x1", "delete version 1 of database", "move database to the trash",
 	} {
 		want(text, "mimei/"+mid, "alice")
 	}
