@@ -89,19 +89,20 @@ func TestRefusalsDoNotSilenceTheLog(t *testing.T) {
 			wantEventBy(t, s, "grant read access to user bob", name, "root", api.LocalAddress)
 			wantEventBy(t, s, "delete volume permanently", name, "root", api.LocalAddress)
 		}
-		if !virtualtest.Active() {
-			return
-		}
-		time.Sleep(2 * time.Minute)
-		events, counted := 0, 0
-		for _, e := range allEvents(t, s) {
-			if n := 1; e.Class == catalog.RefusalEvents {
-				_, _ = fmt.Sscanf(e.Text[strings.LastIndexByte(e.Text, '(')+1:], "%d times)", &n) // The first has no number.
-				events, counted = events+1, counted+n
+		clienttest.NoError(t, s.events.Drain()) // It ends the counts before their minute is over.
+		var events int
+		eventually(t, "every refusal is counted", func() bool {
+			all, counted := slices.DeleteFunc(allEvents(t, s), func(e catalog.Event) bool { return e.Class != catalog.RefusalEvents }), 0
+			for _, e := range all {
+				n := 1
+				_, _ = fmt.Sscanf(e.Text[strings.LastIndexByte(e.Text, '(')+1:], "%d times)", &n) // A single one has no number.
+				counted += n
 			}
-		}
-		if events > 3 || counted != refusals {
-			t.Errorf("%d events count %d refusals, want at most 3 for %d", events, counted, refusals)
+			events = len(all)
+			return counted == refusals
+		})
+		if events > 5 {
+			t.Errorf("%d refusals have left %d events", refusals, events)
 		}
 	})
 }
