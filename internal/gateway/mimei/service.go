@@ -37,6 +37,7 @@ const (
 // Options are what a service is made of.
 type Options struct {
 	Backend Backend
+	Events  Events // Events may be nil.
 	// Idle is how long sessions and handles stay without a call; an hour if 0.
 	Idle time.Duration
 	// Memory bounds the bytes of all requests and replies together; 128 MiB if nil.
@@ -61,6 +62,7 @@ type Options struct {
 type Service struct {
 	backend   Backend
 	hold      func(auth.Right, func()) func()
+	events    Events
 	idle      time.Duration
 	clock     *clock.Clock
 	log       *slog.Logger
@@ -114,6 +116,7 @@ func Open(o Options) *Service {
 	s.maxOpen = cmp.Or(o.MaxOpen, math.MaxInt)
 	s.clock = clock.OrMachine(o.Clock)
 	s.seal = newSeal()
+	s.events = o.Events
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}

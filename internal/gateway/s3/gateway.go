@@ -112,8 +112,8 @@ type Options struct {
 	// Hold, unless nil, calls end with the error of check once that refuses a key and a bucket as they are then, unless
 	// release was called before. key is nil for an anonymous client, and check gets nil for a key that has ended.
 	Hold func(key *Key, b Bucket, check func(*Key, Bucket) error, end func(error)) (release func())
-	// Note, unless nil, records an event about a bucket.
-	Note func(ctx context.Context, bucket, text string)
+	// Note, unless nil, records an event about a bucket. Count does so too, and sums up repetitions.
+	Note, Count func(ctx context.Context, bucket, text string)
 }
 
 // Gateway answers S3 requests.
@@ -226,9 +226,8 @@ func (q *request) try() (err error) {
 	if err := cmp.Or(q.confirmEncryption(), q.reconcileLock()); err != nil {
 		return err
 	}
-	if err = q.op.do(q); q.bypassed {
-		q.note("bypass governance retention in bucket")
-	}
+	err = q.op.do(q)
+	q.noteOutcome(err)
 	if _, ok := errors.AsType[*apiError](err); ok && q.op.name != "DeleteBucket" {
 		if err := q.store.SyncObjects(); err != nil { // The refusal may rest on another request's change (OB2).
 			return err

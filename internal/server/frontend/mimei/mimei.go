@@ -67,7 +67,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if env.Memory != nil {
 		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
 	}
-	o.Clock, o.Hold = env.Catalog.Clock(), env.Auth.Hold
+	o.Clock, o.Hold, o.Events = env.Catalog.Clock(), env.Auth.Hold, events{env.Events}
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}
