@@ -145,9 +145,9 @@ func consoleNodes(b *browser) {
 	b.seeIn("dialog .error", "absolute")
 	b.click("Cancel")
 	b.eval(`document.querySelector('[aria-label^="Actions for host"]').click()`, nil)
-	b.click("Start maintenance…", "Start")
-	b.seeIn("dialog .error", "no quorum") // The only host cannot be spared.
-	b.click("Cancel")
+	b.click("Start maintenance…")
+	b.seeIn("dialog", "cannot be put in maintenance", "no quorum") // The only host cannot be spared.
+	b.click("Close")
 }
 
 // dayOfHistory returns samples of a server that was stopped for two hours of the last day.

@@ -13,6 +13,15 @@ func consoleMirrors(b *browser) {
 	b.click("Sync now")
 	b.see("shop is up to date", "Follower", "mirrored-disk")
 
+	b.open("#medium/mirrored-disk")
+	b.see("read-only, because it follows another cluster", "atoll volume attach mirrored-disk --read-only")
+	b.seeNo("Snapshot…")
+	b.until(`!document.querySelector('[aria-label="Edit size"]')`)
+	b.look("mirrors-follower")
+	b.click("Actions for mirrored-disk")
+	b.step("see", ".menu", []string{"Move to trash"}, false)
+	b.open("#mirrors")
+
 	east.atoll("mirror", "demote", "shop")
 	b.click("Promote…")
 	b.look("mirrors-promote")

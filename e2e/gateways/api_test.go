@@ -53,7 +53,7 @@ func (c apiClient) close() { c.Close() }
 
 // publicRPCs address no medium, and any user may call them.
 var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ParseQuantity", "ListVolumes", "ListTrash", "ListUsers", "ListTasks",
-	"CountMedia", "GetHistory", "GetCapacity", "CreateAccessKey", "ListAccessKeys", "RevokeAccessKey"}
+	"CountMedia", "GetPermissions", "GetHistory", "GetCapacity", "CreateAccessKey", "ListAccessKeys", "RevokeAccessKey"}
 
 // operations returns each RPC of each service, with the medium in every field that can name one.
 func (apiDriver) operations(t *testing.T, at target) (all []operation) {

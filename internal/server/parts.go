@@ -126,7 +126,7 @@ func (s *Server) newControl() {
 		URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
-		Version: s.opts.Version, Demo: s.opts.Demo, S3Addr: s.S3Addr, Advertised: s.cfg.advertised,
+		Version: s.opts.Version, Demo: s.opts.Demo, Buckets: s.s3, S3Addr: s.S3Addr, Advertised: s.cfg.advertised,
 	})
 	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files, unready: s.unready}
 }

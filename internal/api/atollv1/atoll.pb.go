@@ -16326,6 +16326,204 @@ func (x *GetCapacityResponse) GetClasses() []*ClassSpace {
 	return nil
 }
 
+type GetPermissionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Calls         []string               `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"` // at most 32 names, such as CreateVersion
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // at most 100 media; with none, the calls are about the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPermissionsRequest) Reset() {
+	*x = GetPermissionsRequest{}
+	mi := &file_atoll_proto_msgTypes[245]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPermissionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPermissionsRequest) ProtoMessage() {}
+
+func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[245]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPermissionsRequest.ProtoReflect.Descriptor instead.
+func (*GetPermissionsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{245}
+}
+
+func (x *GetPermissionsRequest) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *GetPermissionsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type GetPermissionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Media         []*Permissions         `protobuf:"bytes,1,rep,name=media,proto3" json:"media,omitempty"`         // those that exist and that the caller may read
+	Calls         []string               `protobuf:"bytes,2,rep,name=calls,proto3" json:"calls,omitempty"`         // without names: the calls that are allowed
+	Directory     string                 `protobuf:"bytes,3,opt,name=directory,proto3" json:"directory,omitempty"` // the only one in which the caller may create media; empty: no limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPermissionsResponse) Reset() {
+	*x = GetPermissionsResponse{}
+	mi := &file_atoll_proto_msgTypes[246]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPermissionsResponse) ProtoMessage() {}
+
+func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[246]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*GetPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{246}
+}
+
+func (x *GetPermissionsResponse) GetMedia() []*Permissions {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *GetPermissionsResponse) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *GetPermissionsResponse) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+// Permissions say what the caller may do with a medium. An allowed call can still fail for
+// its arguments, or because the medium is in use.
+type Permissions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Calls         []string               `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`                              // that neither the caller's rights, a mirror nor Object Lock rule out
+	ReadOnly      string                 `protobuf:"bytes,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`        // why the caller cannot change the contents; empty if it can
+	HoldsLocks    bool                   `protobuf:"varint,5,opt,name=holds_locks,json=holdsLocks,proto3" json:"holds_locks,omitempty"` // its redundancy cannot be lowered
+	ObjectLock    bool                   `protobuf:"varint,6,opt,name=object_lock,json=objectLock,proto3" json:"object_lock,omitempty"` // it is a bucket that Object Lock keeps from removal and restores
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Permissions) Reset() {
+	*x = Permissions{}
+	mi := &file_atoll_proto_msgTypes[247]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Permissions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Permissions) ProtoMessage() {}
+
+func (x *Permissions) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[247]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Permissions.ProtoReflect.Descriptor instead.
+func (*Permissions) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{247}
+}
+
+func (x *Permissions) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Permissions) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Permissions) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *Permissions) GetReadOnly() string {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return ""
+}
+
+func (x *Permissions) GetHoldsLocks() bool {
+	if x != nil {
+		return x.HoldsLocks
+	}
+	return false
+}
+
+func (x *Permissions) GetObjectLock() bool {
+	if x != nil {
+		return x.ObjectLock
+	}
+	return false
+}
+
 type GetMediumHealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -16335,7 +16533,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16545,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16360,7 +16558,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -16386,7 +16584,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16398,7 +16596,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16411,7 +16609,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -16477,7 +16675,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16489,7 +16687,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16502,7 +16700,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -16598,7 +16796,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16610,7 +16808,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16623,7 +16821,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -16644,7 +16842,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16656,7 +16854,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16669,7 +16867,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -16709,7 +16907,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16721,7 +16919,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16734,7 +16932,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *Client) GetProtocol() string {
@@ -16818,7 +17016,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16830,7 +17028,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16843,7 +17041,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *Mirror) GetName() string {
@@ -16980,7 +17178,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16992,7 +17190,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17005,7 +17203,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -17066,7 +17264,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17078,7 +17276,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17091,7 +17289,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -17110,7 +17308,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17122,7 +17320,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17135,7 +17333,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -17155,7 +17353,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17167,7 +17365,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17180,7 +17378,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -17208,7 +17406,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17220,7 +17418,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17233,7 +17431,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -17267,7 +17465,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17279,7 +17477,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17292,7 +17490,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -17318,7 +17516,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17330,7 +17528,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17343,7 +17541,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -17362,7 +17560,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17374,7 +17572,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17387,7 +17585,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -17407,7 +17605,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17419,7 +17617,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17432,7 +17630,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -17459,7 +17657,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17471,7 +17669,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17484,7 +17682,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -17510,7 +17708,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17522,7 +17720,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17535,7 +17733,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -17557,7 +17755,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17569,7 +17767,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17582,7 +17780,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -17623,7 +17821,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17635,7 +17833,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17648,7 +17846,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -17680,7 +17878,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17692,7 +17890,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17705,7 +17903,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -17771,7 +17969,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17783,7 +17981,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17796,7 +17994,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -17849,7 +18047,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17861,7 +18059,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17874,7 +18072,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -17940,7 +18138,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17952,7 +18150,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17965,7 +18163,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -18022,7 +18220,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18034,7 +18232,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18047,7 +18245,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -18086,7 +18284,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18098,7 +18296,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18111,7 +18309,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 type GetMirrorPagesRequest struct {
@@ -18128,7 +18326,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18140,7 +18338,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18153,7 +18351,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -18211,7 +18409,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18223,7 +18421,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18236,7 +18434,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -18281,7 +18479,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18293,7 +18491,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18306,7 +18504,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -18360,7 +18558,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18372,7 +18570,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18385,7 +18583,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -18406,7 +18604,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18418,7 +18616,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18431,7 +18629,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -18469,7 +18667,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18481,7 +18679,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18494,7 +18692,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -18552,7 +18750,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18564,7 +18762,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18577,7 +18775,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -18614,7 +18812,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18626,7 +18824,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18639,7 +18837,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 func (x *Key) GetKey() []byte {
@@ -18690,7 +18888,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18702,7 +18900,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18715,7 +18913,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -18765,7 +18963,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18777,7 +18975,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18790,7 +18988,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{283}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -18837,7 +19035,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18849,7 +19047,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18862,7 +19060,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{281}
+	return file_atoll_proto_rawDescGZIP(), []int{284}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -18925,7 +19123,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18937,7 +19135,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18950,7 +19148,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{282}
+	return file_atoll_proto_rawDescGZIP(), []int{285}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -18983,7 +19181,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18995,7 +19193,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19008,7 +19206,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{283}
+	return file_atoll_proto_rawDescGZIP(), []int{286}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -19026,7 +19224,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19038,7 +19236,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19051,7 +19249,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{284}
+	return file_atoll_proto_rawDescGZIP(), []int{287}
 }
 
 type AddNodeResponse struct {
@@ -19064,7 +19262,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19076,7 +19274,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19089,7 +19287,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{285}
+	return file_atoll_proto_rawDescGZIP(), []int{288}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -19121,7 +19319,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19133,7 +19331,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19146,7 +19344,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{286}
+	return file_atoll_proto_rawDescGZIP(), []int{289}
 }
 
 func (x *AccessKey) GetId() string {
@@ -19215,7 +19413,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19227,7 +19425,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19240,7 +19438,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{287}
+	return file_atoll_proto_rawDescGZIP(), []int{290}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -19302,7 +19500,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19314,7 +19512,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19327,7 +19525,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{288}
+	return file_atoll_proto_rawDescGZIP(), []int{291}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -19352,7 +19550,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19364,7 +19562,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19377,7 +19575,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{289}
+	return file_atoll_proto_rawDescGZIP(), []int{292}
 }
 
 type ListAccessKeysResponse struct {
@@ -19389,7 +19587,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19401,7 +19599,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19414,7 +19612,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{290}
+	return file_atoll_proto_rawDescGZIP(), []int{293}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -19433,7 +19631,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19445,7 +19643,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19458,7 +19656,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{291}
+	return file_atoll_proto_rawDescGZIP(), []int{294}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -19466,6 +19664,367 @@ func (x *RevokeAccessKeyRequest) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+type GetBucketRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetBucketRulesRequest) Reset() {
+	*x = GetBucketRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[295]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetBucketRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetBucketRulesRequest) ProtoMessage() {}
+
+func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[295]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetBucketRulesRequest.ProtoReflect.Descriptor instead.
+func (*GetBucketRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{295}
+}
+
+func (x *GetBucketRulesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type BucketRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *BucketDocument        `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`                                     // JSON
+	Lifecycle     *BucketDocument        `protobuf:"bytes,2,opt,name=lifecycle,proto3" json:"lifecycle,omitempty"`                               // XML
+	Cors          *BucketDocument        `protobuf:"bytes,3,opt,name=cors,proto3" json:"cors,omitempty"`                                         // XML
+	Public        []*PublicAccess        `protobuf:"bytes,4,rep,name=public,proto3" json:"public,omitempty"`                                     // what anyone may do now
+	PolicyIgnored bool                   `protobuf:"varint,5,opt,name=policy_ignored,json=policyIgnored,proto3" json:"policy_ignored,omitempty"` // a public access block keeps the policy from counting
+	PolicyBlocked bool                   `protobuf:"varint,6,opt,name=policy_blocked,json=policyBlocked,proto3" json:"policy_blocked,omitempty"` // a public access block refuses new public policies
+	PublicObjects bool                   `protobuf:"varint,7,opt,name=public_objects,json=publicObjects,proto3" json:"public_objects,omitempty"` // the ACL public-read can make single objects public
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketRules) Reset() {
+	*x = BucketRules{}
+	mi := &file_atoll_proto_msgTypes[296]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketRules) ProtoMessage() {}
+
+func (x *BucketRules) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[296]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketRules.ProtoReflect.Descriptor instead.
+func (*BucketRules) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{296}
+}
+
+func (x *BucketRules) GetPolicy() *BucketDocument {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *BucketRules) GetLifecycle() *BucketDocument {
+	if x != nil {
+		return x.Lifecycle
+	}
+	return nil
+}
+
+func (x *BucketRules) GetCors() *BucketDocument {
+	if x != nil {
+		return x.Cors
+	}
+	return nil
+}
+
+func (x *BucketRules) GetPublic() []*PublicAccess {
+	if x != nil {
+		return x.Public
+	}
+	return nil
+}
+
+func (x *BucketRules) GetPolicyIgnored() bool {
+	if x != nil {
+		return x.PolicyIgnored
+	}
+	return false
+}
+
+func (x *BucketRules) GetPolicyBlocked() bool {
+	if x != nil {
+		return x.PolicyBlocked
+	}
+	return false
+}
+
+func (x *BucketRules) GetPublicObjects() bool {
+	if x != nil {
+		return x.PublicObjects
+	}
+	return false
+}
+
+// BucketDocument is a part of a bucket's rules, as S3 clients send it.
+type BucketDocument struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`         // empty if the bucket has none
+	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"` // differs for another text, and for another bucket
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketDocument) Reset() {
+	*x = BucketDocument{}
+	mi := &file_atoll_proto_msgTypes[297]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketDocument) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketDocument) ProtoMessage() {}
+
+func (x *BucketDocument) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[297]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketDocument.ProtoReflect.Descriptor instead.
+func (*BucketDocument) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{297}
+}
+
+func (x *BucketDocument) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *BucketDocument) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+type PublicAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Exact         bool                   `protobuf:"varint,2,opt,name=exact,proto3" json:"exact,omitempty"` // it covers only this key, or listings with exactly this prefix
+	List          bool                   `protobuf:"varint,3,opt,name=list,proto3" json:"list,omitempty"`   // it allows listing, not reading
+	Acl           bool                   `protobuf:"varint,4,opt,name=acl,proto3" json:"acl,omitempty"`     // it comes from the bucket's ACL, not from the policy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublicAccess) Reset() {
+	*x = PublicAccess{}
+	mi := &file_atoll_proto_msgTypes[298]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublicAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublicAccess) ProtoMessage() {}
+
+func (x *PublicAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[298]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublicAccess.ProtoReflect.Descriptor instead.
+func (*PublicAccess) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{298}
+}
+
+func (x *PublicAccess) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *PublicAccess) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
+func (x *PublicAccess) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
+func (x *PublicAccess) GetAcl() bool {
+	if x != nil {
+		return x.Acl
+	}
+	return false
+}
+
+type SetBucketRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Part          string                 `protobuf:"bytes,2,opt,name=part,proto3" json:"part,omitempty"`         // policy, lifecycle or cors
+	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`         // empty deletes the part
+	Revision      string                 `protobuf:"bytes,4,opt,name=revision,proto3" json:"revision,omitempty"` // the call fails with a conflict unless the part still has it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketRulesRequest) Reset() {
+	*x = SetBucketRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[299]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketRulesRequest) ProtoMessage() {}
+
+func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[299]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketRulesRequest.ProtoReflect.Descriptor instead.
+func (*SetBucketRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{299}
+}
+
+func (x *SetBucketRulesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetPart() string {
+	if x != nil {
+		return x.Part
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+type SetBucketRulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketRulesResponse) Reset() {
+	*x = SetBucketRulesResponse{}
+	mi := &file_atoll_proto_msgTypes[300]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketRulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketRulesResponse) ProtoMessage() {}
+
+func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[300]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketRulesResponse.ProtoReflect.Descriptor instead.
+func (*SetBucketRulesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{300}
 }
 
 var File_atoll_proto protoreflect.FileDescriptor
@@ -20853,7 +21412,23 @@ const file_atoll_proto_rawDesc = "" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12)\n" +
 	"\x10default_replicas\x18\a \x01(\x05R\x0fdefaultReplicas\x12\x14\n" +
 	"\x05stale\x18\b \x01(\bR\x05stale\x12.\n" +
-	"\aclasses\x18\t \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\",\n" +
+	"\aclasses\x18\t \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\"C\n" +
+	"\x15GetPermissionsRequest\x12\x14\n" +
+	"\x05calls\x18\x01 \x03(\tR\x05calls\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"y\n" +
+	"\x16GetPermissionsResponse\x12+\n" +
+	"\x05media\x18\x01 \x03(\v2\x15.atoll.v1.PermissionsR\x05media\x12\x14\n" +
+	"\x05calls\x18\x02 \x03(\tR\x05calls\x12\x1c\n" +
+	"\tdirectory\x18\x03 \x01(\tR\tdirectory\"\xa6\x01\n" +
+	"\vPermissions\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05calls\x18\x03 \x03(\tR\x05calls\x12\x1b\n" +
+	"\tread_only\x18\x04 \x01(\tR\breadOnly\x12\x1f\n" +
+	"\vholds_locks\x18\x05 \x01(\bR\n" +
+	"holdsLocks\x12\x1f\n" +
+	"\vobject_lock\x18\x06 \x01(\bR\n" +
+	"objectLock\",\n" +
 	"\x16GetMediumHealthRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xf6\x01\n" +
 	"\x17GetMediumHealthResponse\x12\x16\n" +
@@ -21104,7 +21679,31 @@ const file_atoll_proto_rawDesc = "" +
 	"\x16ListAccessKeysResponse\x12'\n" +
 	"\x04keys\x18\x01 \x03(\v2\x13.atoll.v1.AccessKeyR\x04keys\"(\n" +
 	"\x16RevokeAccessKeyRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id2\xab\t\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"+\n" +
+	"\x15GetBucketRulesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xca\x02\n" +
+	"\vBucketRules\x120\n" +
+	"\x06policy\x18\x01 \x01(\v2\x18.atoll.v1.BucketDocumentR\x06policy\x126\n" +
+	"\tlifecycle\x18\x02 \x01(\v2\x18.atoll.v1.BucketDocumentR\tlifecycle\x12,\n" +
+	"\x04cors\x18\x03 \x01(\v2\x18.atoll.v1.BucketDocumentR\x04cors\x12.\n" +
+	"\x06public\x18\x04 \x03(\v2\x16.atoll.v1.PublicAccessR\x06public\x12%\n" +
+	"\x0epolicy_ignored\x18\x05 \x01(\bR\rpolicyIgnored\x12%\n" +
+	"\x0epolicy_blocked\x18\x06 \x01(\bR\rpolicyBlocked\x12%\n" +
+	"\x0epublic_objects\x18\a \x01(\bR\rpublicObjects\"@\n" +
+	"\x0eBucketDocument\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\tR\brevision\"b\n" +
+	"\fPublicAccess\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
+	"\x05exact\x18\x02 \x01(\bR\x05exact\x12\x12\n" +
+	"\x04list\x18\x03 \x01(\bR\x04list\x12\x10\n" +
+	"\x03acl\x18\x04 \x01(\bR\x03acl\"o\n" +
+	"\x15SetBucketRulesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04part\x18\x02 \x01(\tR\x04part\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\tR\brevision\"\x18\n" +
+	"\x16SetBucketRulesResponse2\xab\t\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
@@ -21261,7 +21860,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
-	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
+	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xfc\x04\n" +
 	"\x0eInsightService\x12G\n" +
 	"\n" +
 	"GetHistory\x12\x1b.atoll.v1.GetHistoryRequest\x1a\x1c.atoll.v1.GetHistoryResponse\x12\\\n" +
@@ -21270,7 +21869,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fGetMediumHealth\x12 .atoll.v1.GetMediumHealthRequest\x1a!.atoll.v1.GetMediumHealthResponse\x12J\n" +
 	"\vListClients\x12\x1c.atoll.v1.ListClientsRequest\x1a\x1d.atoll.v1.ListClientsResponse\x12A\n" +
 	"\bListKeys\x12\x19.atoll.v1.ListKeysRequest\x1a\x1a.atoll.v1.ListKeysResponse\x12;\n" +
-	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse2\xb5\x02\n" +
+	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse\x12S\n" +
+	"\x0eGetPermissions\x12\x1f.atoll.v1.GetPermissionsRequest\x1a .atoll.v1.GetPermissionsResponse2\xb5\x02\n" +
 	"\x11EncryptionService\x12P\n" +
 	"\rGetEncryption\x12\x1e.atoll.v1.GetEncryptionRequest\x1a\x1f.atoll.v1.GetEncryptionResponse\x12D\n" +
 	"\tRotateKey\x12\x1a.atoll.v1.RotateKeyRequest\x1a\x1b.atoll.v1.RotateKeyResponse\x12G\n" +
@@ -21279,11 +21879,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\rEncryptVolume\x12\x1e.atoll.v1.EncryptVolumeRequest\x1a\x0e.atoll.v1.Task2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
-	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\x82\x02\n" +
+	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\xa1\x03\n" +
 	"\tS3Service\x12V\n" +
 	"\x0fCreateAccessKey\x12 .atoll.v1.CreateAccessKeyRequest\x1a!.atoll.v1.CreateAccessKeyResponse\x12S\n" +
 	"\x0eListAccessKeys\x12\x1f.atoll.v1.ListAccessKeysRequest\x1a .atoll.v1.ListAccessKeysResponse\x12H\n" +
-	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKeyB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
+	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKey\x12H\n" +
+	"\x0eGetBucketRules\x12\x1f.atoll.v1.GetBucketRulesRequest\x1a\x15.atoll.v1.BucketRules\x12S\n" +
+	"\x0eSetBucketRules\x12\x1f.atoll.v1.SetBucketRulesRequest\x1a .atoll.v1.SetBucketRulesResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
 
 var (
 	file_atoll_proto_rawDescOnce sync.Once
@@ -21297,7 +21899,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 301)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 310)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -21544,72 +22146,81 @@ var file_atoll_proto_goTypes = []any{
 	(*GetHistorySamplesResponse)(nil),       // 242: atoll.v1.GetHistorySamplesResponse
 	(*GetCapacityRequest)(nil),              // 243: atoll.v1.GetCapacityRequest
 	(*GetCapacityResponse)(nil),             // 244: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),          // 245: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 246: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 247: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 248: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 249: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 250: atoll.v1.Client
-	(*Mirror)(nil),                          // 251: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 252: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 253: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 254: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 255: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 256: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 257: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 258: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 259: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 260: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 261: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 262: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 263: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 264: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 265: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 266: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 267: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 268: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 269: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 270: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 271: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 272: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 273: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 274: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 275: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 276: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 277: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 278: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 279: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 280: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 281: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 282: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 283: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 284: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 285: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 286: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 287: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 288: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 289: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 290: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 291: atoll.v1.RevokeAccessKeyRequest
-	nil,                                     // 292: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 293: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 294: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 295: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 296: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 297: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 298: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 299: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 300: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 301: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 302: google.protobuf.Timestamp
+	(*GetPermissionsRequest)(nil),           // 245: atoll.v1.GetPermissionsRequest
+	(*GetPermissionsResponse)(nil),          // 246: atoll.v1.GetPermissionsResponse
+	(*Permissions)(nil),                     // 247: atoll.v1.Permissions
+	(*GetMediumHealthRequest)(nil),          // 248: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 249: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 250: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 251: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 252: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 253: atoll.v1.Client
+	(*Mirror)(nil),                          // 254: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 255: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 256: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 257: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 258: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 259: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 260: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 261: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 262: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 263: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 264: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 265: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 266: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 267: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 268: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 269: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 270: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 271: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 272: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 273: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 274: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 275: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 276: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 277: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 278: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 279: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 280: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 281: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 282: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 283: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 284: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 285: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 286: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 287: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 288: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 289: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 290: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 291: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 292: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 293: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 294: atoll.v1.RevokeAccessKeyRequest
+	(*GetBucketRulesRequest)(nil),           // 295: atoll.v1.GetBucketRulesRequest
+	(*BucketRules)(nil),                     // 296: atoll.v1.BucketRules
+	(*BucketDocument)(nil),                  // 297: atoll.v1.BucketDocument
+	(*PublicAccess)(nil),                    // 298: atoll.v1.PublicAccess
+	(*SetBucketRulesRequest)(nil),           // 299: atoll.v1.SetBucketRulesRequest
+	(*SetBucketRulesResponse)(nil),          // 300: atoll.v1.SetBucketRulesResponse
+	nil,                                     // 301: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 302: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 303: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 304: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 305: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 306: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 307: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 308: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 309: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 310: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 311: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	301, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	302, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	310, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	311, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	32,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	302, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	311, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	28,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	29,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	30,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
@@ -21621,82 +22232,82 @@ var file_atoll_proto_depIdxs = []int32{
 	31,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	27,  // 15: atoll.v1.ResumeDeletionResponse.problems:type_name -> atoll.v1.Problem
 	24,  // 16: atoll.v1.ResumeDeletionResponse.due:type_name -> atoll.v1.DueDeletion
-	302, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
+	311, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
 	27,  // 18: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	301, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	302, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	302, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	310, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	311, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	311, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	35,  // 22: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	301, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	302, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	310, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	311, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	36,  // 25: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	43,  // 26: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	49,  // 27: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	301, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	310, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	56,  // 29: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	301, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	302, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	310, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	311, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	63,  // 32: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	78,  // 33: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	74,  // 34: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	302, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	302, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	301, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	302, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	302, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	311, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	311, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	310, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	311, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	311, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	82,  // 40: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	302, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	302, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	302, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	302, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	302, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	311, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	311, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	311, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	311, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	311, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	91,  // 46: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	93,  // 47: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	92,  // 48: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	301, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	301, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	302, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	292, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	310, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	310, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	311, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	301, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	168, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	302, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	311, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	95,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	196, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	301, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	302, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
-	301, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
-	302, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	310, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	311, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	310, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	311, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	95,  // 61: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	95,  // 62: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	293, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	302, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	168, // 64: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	301, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	301, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	310, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	310, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
 	94,  // 67: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	94,  // 68: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	302, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	294, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	302, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
-	295, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	311, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	311, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	303, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	311, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	304, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	122, // 74: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	123, // 75: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	122, // 76: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	302, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	311, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
 	122, // 78: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	122, // 79: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	122, // 80: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	296, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	305, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	140, // 82: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	144, // 83: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	143, // 84: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	301, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
-	301, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
-	297, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	302, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	298, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	310, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	310, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	306, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	311, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	307, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	154, // 90: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
 	162, // 91: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	299, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	308, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	169, // 93: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	169, // 94: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	169, // 95: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -21704,43 +22315,43 @@ var file_atoll_proto_depIdxs = []int32{
 	169, // 97: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	169, // 98: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	168, // 99: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	302, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	302, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	302, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	302, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
-	302, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	311, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	311, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	311, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	311, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	311, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	173, // 105: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	302, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	302, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	311, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	311, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	180, // 108: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	301, // 109: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	302, // 110: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 111: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	302, // 112: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	310, // 109: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	311, // 110: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	311, // 111: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	311, // 112: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	199, // 113: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	190, // 114: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
 	224, // 115: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	302, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	302, // 117: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	302, // 118: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	301, // 119: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	311, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	311, // 117: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	311, // 118: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	310, // 119: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	196, // 120: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	302, // 121: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	302, // 122: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	311, // 121: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	311, // 122: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	226, // 123: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	17,  // 124: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	190, // 125: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
 	201, // 126: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	302, // 127: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	311, // 127: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
 	195, // 128: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
 	195, // 129: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
 	195, // 130: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
 	197, // 131: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
 	196, // 132: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	301, // 133: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	302, // 134: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	301, // 135: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 136: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	310, // 133: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	311, // 134: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	310, // 135: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	310, // 136: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
 	214, // 137: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
 	211, // 138: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
 	212, // 139: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
@@ -21748,348 +22359,359 @@ var file_atoll_proto_depIdxs = []int32{
 	213, // 141: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	198, // 142: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	198, // 143: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	301, // 144: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	302, // 145: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	301, // 146: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	310, // 144: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	311, // 145: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	310, // 146: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
 	227, // 147: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	302, // 148: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	301, // 149: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	311, // 148: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	310, // 149: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
 	232, // 150: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	301, // 151: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	302, // 152: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	302, // 153: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	301, // 154: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	310, // 151: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	311, // 152: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	311, // 153: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	310, // 154: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	239, // 155: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	302, // 156: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	311, // 156: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	240, // 157: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	240, // 158: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	240, // 159: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	240, // 160: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	240, // 161: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	302, // 162: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	311, // 162: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	31,  // 163: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	27,  // 164: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	247, // 165: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	250, // 166: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	302, // 167: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	301, // 168: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	302, // 169: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 170: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	301, // 171: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 172: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	301, // 173: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 174: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	301, // 175: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 176: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	266, // 177: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	300, // 178: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	301, // 179: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	302, // 180: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	266, // 181: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	144, // 182: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	275, // 183: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	302, // 184: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	278, // 185: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	302, // 186: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	278, // 187: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	281, // 188: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	302, // 189: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	281, // 190: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	301, // 191: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	302, // 192: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	302, // 193: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	301, // 194: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	286, // 195: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	286, // 196: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 197: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 198: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 199: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 200: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 201: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 202: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 203: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 204: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 205: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 206: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 207: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 208: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 209: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 210: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 211: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 212: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 213: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 214: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 215: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 216: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 217: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 218: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 219: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 220: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 221: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 222: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 223: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 224: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 225: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 226: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 227: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 228: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 229: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 230: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 231: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	106, // 232: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	112, // 233: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	116, // 234: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	113, // 235: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	117, // 236: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	118, // 237: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	120, // 238: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	107, // 239: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	108, // 240: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	109, // 241: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	111, // 242: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	96,  // 243: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	98,  // 244: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	100, // 245: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	102, // 246: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	104, // 247: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 248: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	123, // 249: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	125, // 250: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	127, // 251: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	128, // 252: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	130, // 253: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	131, // 254: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	133, // 255: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	134, // 256: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	136, // 257: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	137, // 258: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	138, // 259: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	141, // 260: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	145, // 261: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	147, // 262: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	149, // 263: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	150, // 264: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	152, // 265: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	155, // 266: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	156, // 267: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	158, // 268: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	160, // 269: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	161, // 270: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	166, // 271: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	163, // 272: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	164, // 273: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	167, // 274: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	172, // 275: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	170, // 276: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	174, // 277: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	175, // 278: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	177, // 279: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	178, // 280: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	181, // 281: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	182, // 282: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	184, // 283: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	188, // 284: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	185, // 285: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	186, // 286: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	191, // 287: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	193, // 288: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	194, // 289: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	202, // 290: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	203, // 291: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	205, // 292: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	207, // 293: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	208, // 294: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	210, // 295: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	211, // 296: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	215, // 297: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	214, // 298: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	217, // 299: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	218, // 300: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	220, // 301: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	222, // 302: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	228, // 303: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	225, // 304: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	229, // 305: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	230, // 306: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	231, // 307: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	233, // 308: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	235, // 309: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	252, // 310: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	253, // 311: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	255, // 312: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	256, // 313: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	257, // 314: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	258, // 315: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	259, // 316: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	261, // 317: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	263, // 318: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	267, // 319: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	269, // 320: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	271, // 321: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	273, // 322: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	237, // 323: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	241, // 324: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	243, // 325: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	245, // 326: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	248, // 327: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	276, // 328: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	279, // 329: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 330: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 331: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 332: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 333: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	282, // 334: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	284, // 335: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	287, // 336: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	289, // 337: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	291, // 338: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 339: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 340: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 341: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 342: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 343: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 344: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 345: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 346: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 347: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 348: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 349: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 350: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 351: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 352: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 353: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 354: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 355: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 356: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 357: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 358: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 359: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 360: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 361: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 362: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 363: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 364: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 365: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 366: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 367: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 368: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 369: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 370: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 371: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 372: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 373: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 374: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	115, // 375: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 376: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	114, // 377: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 378: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	119, // 379: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	121, // 380: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 381: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	94,  // 382: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	110, // 383: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 384: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	97,  // 385: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	99,  // 386: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	101, // 387: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	103, // 388: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	105, // 389: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 390: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	124, // 391: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	126, // 392: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	124, // 393: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	129, // 394: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	122, // 395: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	132, // 396: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	122, // 397: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	135, // 398: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 399: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	190, // 400: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	139, // 401: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	142, // 402: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	146, // 403: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	148, // 404: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	122, // 405: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	151, // 406: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	153, // 407: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	154, // 408: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	157, // 409: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	159, // 410: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	154, // 411: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	154, // 412: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	154, // 413: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	162, // 414: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	165, // 415: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	154, // 416: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	168, // 417: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	171, // 418: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	173, // 419: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	176, // 420: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	154, // 421: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	179, // 422: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	180, // 423: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	183, // 424: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	180, // 425: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	189, // 426: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	180, // 427: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	187, // 428: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	192, // 429: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	190, // 430: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	190, // 431: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	195, // 432: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	204, // 433: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	206, // 434: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	195, // 435: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	209, // 436: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	200, // 437: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	196, // 438: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	223, // 439: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	216, // 440: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	212, // 441: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	219, // 442: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	221, // 443: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	223, // 444: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	200, // 445: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	224, // 446: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	200, // 447: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	200, // 448: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	232, // 449: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	234, // 450: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	236, // 451: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	251, // 452: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	254, // 453: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	251, // 454: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	251, // 455: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	251, // 456: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	251, // 457: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	260, // 458: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	262, // 459: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	264, // 460: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	268, // 461: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	270, // 462: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	272, // 463: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	274, // 464: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	238, // 465: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	242, // 466: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	244, // 467: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	246, // 468: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	249, // 469: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	277, // 470: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	280, // 471: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 472: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 473: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 474: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	190, // 475: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	283, // 476: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	285, // 477: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // 478: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	290, // 479: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	286, // 480: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	339, // [339:481] is the sub-list for method output_type
-	197, // [197:339] is the sub-list for method input_type
-	197, // [197:197] is the sub-list for extension type_name
-	197, // [197:197] is the sub-list for extension extendee
-	0,   // [0:197] is the sub-list for field type_name
+	247, // 164: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
+	27,  // 165: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	250, // 166: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	253, // 167: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	311, // 168: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	310, // 169: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	311, // 170: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 171: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	310, // 172: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	254, // 173: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	310, // 174: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	254, // 175: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	310, // 176: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	268, // 177: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	269, // 178: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	309, // 179: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	310, // 180: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	311, // 181: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	269, // 182: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	144, // 183: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	278, // 184: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	311, // 185: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	281, // 186: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	311, // 187: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	281, // 188: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	284, // 189: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	311, // 190: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	284, // 191: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	310, // 192: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	311, // 193: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	311, // 194: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	310, // 195: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	289, // 196: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	289, // 197: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	297, // 198: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
+	297, // 199: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
+	297, // 200: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
+	298, // 201: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
+	18,  // 202: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 203: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 204: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 205: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 206: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 207: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 208: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 209: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 210: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 211: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 212: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 213: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 214: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 215: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 216: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 217: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 218: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 219: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 220: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 221: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 222: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 223: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 224: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 225: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 226: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 227: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 228: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 229: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 230: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 231: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 232: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 233: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 234: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 235: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 236: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	106, // 237: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	112, // 238: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	116, // 239: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	113, // 240: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	117, // 241: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	118, // 242: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	120, // 243: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	107, // 244: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	108, // 245: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	109, // 246: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	111, // 247: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	96,  // 248: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	98,  // 249: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	100, // 250: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	102, // 251: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	104, // 252: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 253: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	123, // 254: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	125, // 255: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	127, // 256: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	128, // 257: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	130, // 258: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	131, // 259: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	133, // 260: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	134, // 261: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	136, // 262: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	137, // 263: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	138, // 264: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	141, // 265: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	145, // 266: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	147, // 267: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	149, // 268: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	150, // 269: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	152, // 270: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	155, // 271: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	156, // 272: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	158, // 273: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	160, // 274: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	161, // 275: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	166, // 276: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	163, // 277: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	164, // 278: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	167, // 279: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	172, // 280: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	170, // 281: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	174, // 282: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	175, // 283: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	177, // 284: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	178, // 285: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	181, // 286: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	182, // 287: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	184, // 288: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	188, // 289: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	185, // 290: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	186, // 291: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	191, // 292: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	193, // 293: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	194, // 294: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	202, // 295: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	203, // 296: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	205, // 297: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	207, // 298: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	208, // 299: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	210, // 300: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	211, // 301: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	215, // 302: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	214, // 303: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	217, // 304: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	218, // 305: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	220, // 306: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	222, // 307: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	228, // 308: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	225, // 309: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	229, // 310: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	230, // 311: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	231, // 312: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	233, // 313: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	235, // 314: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	255, // 315: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	256, // 316: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	258, // 317: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	259, // 318: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	260, // 319: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	261, // 320: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	262, // 321: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	264, // 322: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	266, // 323: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	270, // 324: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	272, // 325: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	274, // 326: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	276, // 327: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	237, // 328: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	241, // 329: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	243, // 330: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	248, // 331: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	251, // 332: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	279, // 333: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	282, // 334: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	245, // 335: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
+	9,   // 336: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 337: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 338: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 339: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	285, // 340: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	287, // 341: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	290, // 342: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	292, // 343: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	294, // 344: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	295, // 345: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
+	299, // 346: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
+	19,  // 347: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 348: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 349: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 350: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 351: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 352: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 353: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 354: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 355: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 356: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 357: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 358: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 359: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 360: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 361: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 362: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 363: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 364: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 365: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 366: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 367: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 368: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 369: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 370: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 371: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 372: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 373: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 374: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 375: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 376: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 377: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 378: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 379: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 380: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 381: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 382: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	115, // 383: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 384: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	114, // 385: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 386: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	119, // 387: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	121, // 388: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 389: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	94,  // 390: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	110, // 391: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 392: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	97,  // 393: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	99,  // 394: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	101, // 395: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	103, // 396: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	105, // 397: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 398: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	124, // 399: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	126, // 400: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	124, // 401: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	129, // 402: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	122, // 403: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	132, // 404: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	122, // 405: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	135, // 406: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 407: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	190, // 408: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	139, // 409: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	142, // 410: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	146, // 411: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	148, // 412: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	122, // 413: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	151, // 414: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	153, // 415: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	154, // 416: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	157, // 417: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	159, // 418: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	154, // 419: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	154, // 420: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	154, // 421: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	162, // 422: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	165, // 423: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	154, // 424: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	168, // 425: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	171, // 426: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	173, // 427: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	176, // 428: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	154, // 429: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	179, // 430: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	180, // 431: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	183, // 432: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	180, // 433: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	189, // 434: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	180, // 435: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	187, // 436: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	192, // 437: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	190, // 438: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	190, // 439: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	195, // 440: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	204, // 441: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	206, // 442: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	195, // 443: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	209, // 444: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	200, // 445: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	196, // 446: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	223, // 447: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	216, // 448: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	212, // 449: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	219, // 450: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	221, // 451: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	223, // 452: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	200, // 453: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	224, // 454: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	200, // 455: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	200, // 456: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	232, // 457: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	234, // 458: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	236, // 459: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	254, // 460: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	257, // 461: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	254, // 462: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	254, // 463: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	254, // 464: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	254, // 465: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	263, // 466: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	265, // 467: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	267, // 468: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	271, // 469: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	273, // 470: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	275, // 471: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	277, // 472: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	238, // 473: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	242, // 474: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	244, // 475: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	249, // 476: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	252, // 477: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	280, // 478: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	283, // 479: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	246, // 480: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
+	10,  // 481: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 482: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 483: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	190, // 484: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	286, // 485: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	288, // 486: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	291, // 487: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	293, // 488: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	289, // 489: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	296, // 490: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
+	300, // 491: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
+	347, // [347:492] is the sub-list for method output_type
+	202, // [202:347] is the sub-list for method input_type
+	202, // [202:202] is the sub-list for extension type_name
+	202, // [202:202] is the sub-list for extension extendee
+	0,   // [0:202] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -22109,14 +22731,14 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[217].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[225].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[246].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[249].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   301,
+			NumMessages:   310,
 			NumExtensions: 0,
 			NumServices:   16,
 		},

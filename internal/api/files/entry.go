@@ -56,6 +56,8 @@ type Entry struct {
 	Target  string    `json:"target,omitempty"` // of a symbolic link
 	RawPath []byte    `json:"raw_path,omitempty"`
 	RawTo   []byte    `json:"raw_target,omitempty"`
+	// Versioned says that only S3 can replace or remove the entry, or something below it. It is set only on request.
+	Versioned bool `json:"versioned,omitempty"`
 }
 
 // Pack readies an entry for JSON, which knows only UTF-8: other names go as bytes
@@ -166,6 +168,8 @@ type Change struct {
 	Type    string `json:"type"`
 	Size    int64  `json:"size"` // now, or of what was removed
 	RawPath []byte `json:"raw_path,omitempty"`
+	// Versioned is as in Entry.
+	Versioned bool `json:"versioned,omitempty"`
 }
 
 // Kinds of Change.

@@ -172,8 +172,13 @@ func (d *differ) all(q *request, path string, a *fs.Attr, what string) error {
 	return q.walk(a.Ino, prefix, true, func(p string, a *fs.Attr) error { return d.tell(p, a, what) })
 }
 
-func (d *differ) tell(path string, a *fs.Attr, what string) error {
+func (d *differ) tell(path string, a *fs.Attr, what string) (err error) {
 	c := files.Change{Path: path, What: what, Type: typeOf(a.Mode), Size: a.Size}
+	if what != files.Removed {
+		if c.Versioned, err = d.now.isVersioned(path, a); err != nil {
+			return err
+		}
+	}
 	c.Pack()
 	return d.send(c)
 }

@@ -120,6 +120,9 @@ func (q *request) entry(path string, a *fs.Attr) (files.Entry, error) {
 	case files.TypeFile:
 		e.ETag = etag(a)
 	}
+	if err == nil {
+		e.Versioned, err = q.isVersioned(path, a)
+	}
 	e.Pack()
 	return e, err
 }

@@ -59,6 +59,8 @@ type Options struct {
 	// Redis and Mounts are the gateways that are asked for their clients.
 	Redis  RedisGateway
 	Mounts ClientLister
+	// Buckets is the gateway that knows the rules of buckets.
+	Buckets BucketGateway
 	// S3Addr returns the address for S3 clients, or "".
 	S3Addr func() string
 	// Advertised returns the address that clients are given for a listener.

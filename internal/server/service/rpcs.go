@@ -190,6 +190,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.InsightServiceGetHistorySamplesProcedure, locks: harmless, who: admins},
 		{procedure: rpcs.InsightServiceGetCapacityProcedure, locks: harmless, who: users, viewers: true},
 		{procedure: rpcs.InsightServiceGetMediumHealthProcedure, locks: harmless, who: readers, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.InsightServiceGetPermissionsProcedure, locks: harmless, who: users},              // It skips other users' media.
 		{procedure: rpcs.InsightServiceListClientsProcedure, locks: harmless, who: owner, medium: "name"}, // It asks all servers.
 		{procedure: rpcs.InsightServiceListKeysProcedure, locks: harmless, who: readers, medium: "name", primary: (*Backend).findDatabase},
 		{procedure: rpcs.InsightServiceGetKeyProcedure, locks: harmless, who: readers, medium: "name", primary: (*Backend).findDatabase},
@@ -202,6 +203,8 @@ func allRPCs() []rpc {
 		{procedure: rpcs.S3ServiceCreateAccessKeyProcedure, locks: harmless, who: users, rule: rule(rights.createAccessKey)},
 		{procedure: rpcs.S3ServiceListAccessKeysProcedure, locks: harmless, who: users},
 		{procedure: rpcs.S3ServiceRevokeAccessKeyProcedure, locks: harmless, who: users, rule: rule(rights.revokeAccessKey)},
+		{procedure: rpcs.S3ServiceGetBucketRulesProcedure, locks: harmless, who: owner, medium: "name"},
+		{procedure: rpcs.S3ServiceSetBucketRulesProcedure, locks: harmless, who: owner, medium: "name"},
 
 		{procedure: rpcs.DemoServiceInjectProcedure, locks: atServer, who: admins},
 		{procedure: rpcs.DemoServiceAddNodeProcedure, locks: harmless, who: admins},

@@ -8,7 +8,7 @@ import { select } from './widgets.js'
  * @property {string} name
  * @property {string} label
  * @property {string} [value] the initial value; anything but "" checks a checkbox
- * @property {'text' | 'password' | 'checkbox' | 'textarea' | 'datetime-local'} [type]
+ * @property {'text' | 'password' | 'checkbox' | 'textarea' | 'code' | 'datetime-local'} [type]
  * @property {Array<[string, string]>} [options] values and texts to choose from
  * @property {string} [placeholder]
  * @property {string} [help]
@@ -42,6 +42,7 @@ function fieldElement({ name, label, value = '', type = 'text', options, placeho
   let control
   if (options) control = select(label, options, value)
   else if (type === 'textarea') control = h('textarea', { ...common, rows: 3 }, value)
+  else if (type === 'code') control = h('textarea', { ...common, rows: 16, class: 'code', wrap: 'off' }, value)
   else control = h('input', { ...common, type, value, autocomplete: type === 'password' ? 'new-password' : 'off' })
   control.name = name
   return h('label', {}, h('span', {}, label), control, help && h('small', { class: 'soft' }, help))

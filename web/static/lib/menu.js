@@ -18,6 +18,16 @@ export function menu(subject, items) {
 }
 
 /**
+ * Like menu, but there is no button unless there is an item.
+ * @param {string} subject
+ * @param {Array<MenuItem | false | undefined>} items
+ * @returns {HTMLButtonElement | false}
+ */
+export function menuOf(subject, items) {
+  return items.some(Boolean) && menu(subject, () => items)
+}
+
+/**
  * @param {HTMLElement} opener
  * @param {MenuItem[]} items
  */

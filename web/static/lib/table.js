@@ -28,7 +28,17 @@ import { button } from './widgets.js'
  * @property {string} [sort] the title of the column to sort by at first
  * @property {boolean} [descending]
  * @property {Child} [controls] shown beside the filter field
- * @property {Array<{label: string, run: (rows: Row[]) => unknown, danger?: boolean}>} [bulkActions]
+ * @property {Array<BulkAction<Row>>} [bulkActions]
+ * @property {() => void} [turned] called when the user has brought other rows onto the screen
+ */
+
+/**
+ * @template Row
+ * @typedef {object} BulkAction
+ * @property {string} label
+ * @property {(rows: Row[]) => unknown} run gets the selected rows to which it applies
+ * @property {(row: Row) => boolean} [applies] A row to which no action applies cannot be selected.
+ * @property {boolean} [danger]
  */
 
 const pageSize = 50
@@ -46,7 +56,7 @@ export class Table {
   #drawn = new Map()
   #page = 0
 
-  #search = h('input', { type: 'search', placeholder: 'Filter', 'aria-label': 'Filter', oninput: () => this.#filter(0) })
+  #search = h('input', { type: 'search', placeholder: 'Filter', 'aria-label': 'Filter', oninput: () => this.#turn(() => this.#filter(0)) })
   #selectAll = h('input', { type: 'checkbox', 'aria-label': 'Select all', onchange: () => this.#toggleAll() })
   #bulkBar = h('div', { class: 'bulk' })
   #body = h('tbody')
@@ -98,7 +108,18 @@ export class Table {
     this.descending = column === this.sortColumn ? !this.descending : !!column.class?.includes('number')
     this.sortColumn = column
     this.#page = 0
-    this.setRows(this.#rows)
+    this.#turn(() => this.setRows(this.#rows))
+  }
+
+  /** @param {() => void} change */
+  #turn(change) {
+    change()
+    this.options.turned?.()
+  }
+
+  /** @param {Row} row */
+  #selectable(row) {
+    return !!this.options.bulkActions?.some(({ applies }) => applies?.(row) ?? true)
   }
 
   /** @param {Row[]} rows */
@@ -125,11 +146,11 @@ export class Table {
   }
 
   #selectedRows() {
-    return this.#selected.size === 0 ? [] : this.#matches.filter(row => this.#selected.has(this.options.key(row)))
+    return this.#selected.size === 0 ? [] : this.#matches.filter(row => this.#selected.has(this.options.key(row)) && this.#selectable(row))
   }
 
   #toggleAll() {
-    this.#selected = new Set(this.#selectAll.checked ? this.#matches.map(this.options.key) : [])
+    this.#selected = new Set(this.#selectAll.checked ? this.#matches.filter(row => this.#selectable(row)).map(this.options.key) : [])
     this.#drawSelection()
   }
 
@@ -179,7 +200,7 @@ export class Table {
     }
     const label = `Select ${this.options.label?.(row) ?? key}`
     return h('tr', {},
-      this.options.bulkActions && h('td', { class: 'select' }, h('input', { type: 'checkbox', 'aria-label': label, onchange })),
+      this.options.bulkActions && h('td', { class: 'select' }, this.#selectable(row) && h('input', { type: 'checkbox', 'aria-label': label, onchange })),
       this.columns.map(column => h('td', { class: column.class }, column.cell(row))))
   }
 
@@ -190,11 +211,15 @@ export class Table {
       if (checkbox) checkbox.checked = this.#selected.has(key)
     }
     const amount = this.#selected.size
-    this.#selectAll.checked = amount > 0 && amount === this.#matches.length
-    this.#selectAll.indeterminate = amount > 0 && amount < this.#matches.length
+    const selectable = this.#matches.filter(row => this.#selectable(row)).length
+    this.#selectAll.hidden = selectable === 0
+    this.#selectAll.checked = amount > 0 && amount === selectable
+    this.#selectAll.indeterminate = amount > 0 && amount < selectable
+    const rowsFor = (/** @type {BulkAction<Row>} */ { applies }) => this.#selectedRows().filter(row => applies?.(row) ?? true)
     update(this.#bulkBar, amount > 0 && [
       h('span', { class: 'soft' }, `${amount.toLocaleString('en')} selected`),
-      this.options.bulkActions.map(({ label, run, danger }) => button(label, () => run(this.#selectedRows()), danger ? 'danger' : undefined)),
+      this.options.bulkActions.filter(action => rowsFor(action).length > 0)
+        .map(action => button(action.label, () => action.run(rowsFor(action)), action.danger ? 'danger' : undefined)),
     ])
   }
 
@@ -207,8 +232,8 @@ export class Table {
     const amount = plural(total, noun?.[0] ?? 'row', noun?.[1])
     if (total <= pageSize) return update(this.#footer, noun && total > 0 && h('span', {}, amount))
     const last = Math.min(total, first + pageSize)
-    const previous = button('Previous', () => this.#show(this.#page - 1))
-    const next = button('Next', () => this.#show(this.#page + 1))
+    const previous = button('Previous', () => this.#turn(() => this.#show(this.#page - 1)))
+    const next = button('Next', () => this.#turn(() => this.#show(this.#page + 1)))
     previous.ariaDisabled = String(first === 0)
     next.ariaDisabled = String(last === total)
     update(this.#footer, h('span', {}, `${(first + 1).toLocaleString('en')}–${last.toLocaleString('en')} of ${amount}`), previous, next)

@@ -48,6 +48,11 @@
  * @property {string} [health]
  * @property {string} [diskClass]
  * @property {string} [coldClass]
+ * @property {string} [lockedUntil]
+ * @property {string} [scheduleLock]
+ * @property {boolean} [scheduleSkipsUnchanged]
+ * @property {import('./permissions.js').Permissions} [permissions] The console adds this field and the next.
+ * @property {boolean} [parentReadable]
  */
 
 /**
@@ -85,6 +90,7 @@
  * @property {boolean} [deleting]
  * @property {boolean} [internal]
  * @property {string[]} [children]
+ * @property {Record<string, string>} [properties]
  */
 
 export {}

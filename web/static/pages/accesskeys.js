@@ -4,12 +4,14 @@ import { ask } from '../lib/dialog.js'
 import { add, h } from '../lib/dom.js'
 import { atoll } from '../lib/format.js'
 import { menu } from '../lib/menu.js'
+import { may } from '../lib/permissions.js'
 import { poller } from '../lib/poll.js'
 import { parseSeconds } from '../lib/quantity.js'
 import { currentSession, isAdmin } from '../lib/session.js'
 import { Table } from '../lib/table.js'
 import { toast } from '../lib/toast.js'
 import { button, card, command, pageHead, pill, when } from '../lib/widgets.js'
+import { loginFlags } from './medium/connect.js'
 
 /**
  * @typedef {object} AccessKey
@@ -36,9 +38,9 @@ const expired = ({ expires }) => !!expires && Date.parse(expires) <= Date.now()
  * @returns {Promise<import('../lib/dialog.js').Field>}
  */
 async function userField(chosen) {
-  /** @type {{users?: Array<{name: string}>}} */
+  /** @type {{users?: Array<{name: string, viewer?: boolean}>}} */
   const { users = [] } = await call('UserService/ListUsers')
-  const names = [...new Set([chosen, ...users.map(user => user.name)])]
+  const names = [...new Set([chosen, ...users.filter(user => !user.viewer).map(user => user.name)])]
   return { name: 'user', label: 'User', value: chosen, options: names.map(name => [name, name]) }
 }
 
@@ -48,22 +50,24 @@ async function userField(chosen) {
  * @returns {Promise<boolean>}
  */
 export async function createAccessKey(medium) {
+  const onlyReads = !!medium && !may(medium, 'write')
   return ask({
     title: 'New access key',
-    note: 'A key may do what its user may do with buckets, unless you limit it.',
+    note: onlyReads ? `${medium.name} is read-only, so the key can only read and list.` : 'A key may do what its user may do with buckets, unless you limit it.',
     button: 'Create',
     fields: [
       isAdmin() && await userField(medium?.owner ?? currentSession()?.user ?? 'root'),
       { name: 'bucket', label: 'Bucket', value: medium?.name, optional: true, placeholder: 'all' },
       { name: 'prefix', label: 'Prefix', optional: true, placeholder: 'none', help: 'Allows only the objects of that bucket whose names begin with it.' },
       { name: 'life', label: 'Expires after', optional: true, placeholder: 'never', help: 'A time such as 12h or 90d.' },
-      { name: 'readOnly', label: 'Allow only reading and listing', type: 'checkbox', value: medium?.granted === 'read' ? 'on' : '' },
+      !onlyReads && { name: 'readOnly', label: 'Allow only reading and listing', type: 'checkbox' },
     ],
-    run: async ({ user, prefix, readOnly, ...values }) => {
+    run: async ({ user, prefix, ...values }) => {
+      const readOnly = onlyReads || !!values.readOnly
       const bucket = values.bucket.trim(), life = values.life.trim()
       /** @type {{key: AccessKey, secret: string}} */
       const { key, secret } = await call('S3Service/CreateAccessKey',
-        { user, bucket, prefix, readOnly: !!readOnly, life: life ? `${(await parseSeconds(life)).toFixed(9)}s` : undefined })
+        { user, bucket, prefix, readOnly, life: life ? `${(await parseSeconds(life)).toFixed(9)}s` : undefined })
       toast(`Created the access key ${key.id}.`,
         atoll('s3 key create', [user], bucket && ['--bucket', bucket], prefix && ['--prefix', prefix], life && ['--expires', life], readOnly && '--read-only'))
       ask({
@@ -108,7 +112,7 @@ export async function accessKeysPage({ root, signal }) {
     searchText: key => `${key.id} ${key.user} ${access(key)} ${scope(key)} ${expired(key) ? 'expired' : ''}`,
     sort: 'Created',
     descending: true,
-    empty: [h('h2', {}, 'No access keys yet'), h('p', {}, 'An S3 client needs one to use your buckets.'), command('atoll s3 key create')],
+    empty: [h('h2', {}, 'No access keys yet'), h('p', {}, 'An S3 client needs one to use your buckets.'), command(atoll('s3 key create', [], loginFlags()))],
     columns: [
       { title: 'ID', class: 'name', sortBy: key => key.id, cell: idCell },
       isAdmin() && { title: 'User', class: 'minor', sortBy: key => key.user, cell: key => key.user },

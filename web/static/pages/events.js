@@ -3,6 +3,7 @@ import { stream } from '../lib/api.js'
 import { add, h } from '../lib/dom.js'
 import { mediumLink } from '../lib/links.js'
 import { poll } from '../lib/poll.js'
+import { isAdmin } from '../lib/session.js'
 import { Table } from '../lib/table.js'
 import { button, card, pageHead, pill, select, when } from '../lib/widgets.js'
 import { kinds } from './media/kinds.js'
@@ -45,7 +46,7 @@ export function eventText(event) {
   return [
     event.level === 'warn' && [pill('warning', 'warn'), ' '],
     event.level === 'error' && [pill('error', 'bad'), ' '],
-    before, event.mediumKind ? h('a', { href: mediumLink(event.object ?? '') }, name) : name, after,
+    before, event.mediumKind && isAdmin() ? h('a', { href: mediumLink(event.object ?? '') }, name) : name, after,
   ]
 }
 

@@ -5,6 +5,7 @@ import { add, h } from '../lib/dom.js'
 import { atoll } from '../lib/format.js'
 import { mediumLink } from '../lib/links.js'
 import { menu } from '../lib/menu.js'
+import { may } from '../lib/permissions.js'
 import { poller } from '../lib/poll.js'
 import { currentSession, isAdmin } from '../lib/session.js'
 import { Table } from '../lib/table.js'
@@ -113,7 +114,7 @@ function grantsTable(path, signal) {
  */
 export async function grantsCard(element, medium, signal) {
   const table = grantsTable(medium.name, signal)
-  add(element, cardHead('Grants', !medium.granted && button('Share…', () => createGrant(medium).then(table.refresh))), table.element)
+  add(element, cardHead('Grants', may(medium, 'SetGrant') && button('Share…', () => createGrant(medium).then(table.refresh))), table.element)
   await table.start()
 }
 

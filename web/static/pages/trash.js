@@ -3,13 +3,13 @@ import { call, pagesOf } from '../lib/api.js'
 import { askForEach } from '../lib/bulk.js'
 import { ask } from '../lib/dialog.js'
 import { add, h } from '../lib/dom.js'
-import { atoll, bytes, plural } from '../lib/format.js'
-import { menu } from '../lib/menu.js'
+import { atoll, bytes, dateTime, plural } from '../lib/format.js'
+import { menuOf } from '../lib/menu.js'
 import { poller } from '../lib/poll.js'
 import { isAdmin } from '../lib/session.js'
 import { Table } from '../lib/table.js'
 import { toast } from '../lib/toast.js'
-import { button, card, pageHead, when } from '../lib/widgets.js'
+import { button, card, pageHead, pill, when } from '../lib/widgets.js'
 import { kinds } from './media/kinds.js'
 
 /**
@@ -21,10 +21,24 @@ import { kinds } from './media/kinds.js'
  * @property {string} [expires]
  * @property {string} [owner]
  * @property {string} [bytes]
+ * @property {boolean} [protected]
+ * @property {string} [lockedUntil]
  */
 
 /** @param {TrashEntry[]} entries */
 const subject = entries => entries.length === 1 ? entries[0].path : plural(entries.length, 'medium', 'media')
+
+/** @param {TrashEntry} entry */
+const purgeable = entry => !entry.protected && !entry.lockedUntil
+
+/** @param {TrashEntry} entry */
+function nameCell({ path, lockedUntil, protected: kept }) {
+  return [
+    path,
+    lockedUntil && [' ', pill('locked', 'warn'), h('div', { class: 'soft' }, `It cannot be deleted before ${dateTime(lockedUntil)}.`)],
+    kept && !lockedUntil && [' ', pill('protected', 'warn'), h('div', { class: 'soft' }, 'To delete it, restore it and unprotect its versions.')],
+  ]
+}
 
 /** @param {TrashEntry} entry */
 function restoreOne({ id, path }) {
@@ -34,7 +48,7 @@ function restoreOne({ id, path }) {
     fields: [{ name: 'name', label: 'Name', value: path }],
     run: async ({ name }) => {
       const restored = await call('TrashService/RestoreTrash', { id, newPath: name === path ? '' : name.trim() })
-      toast(`Restored ${restored.path}.`, atoll('trash restore', [path], name !== path && ['--as', restored.path]))
+      toast(`Restored ${restored.path}.`, atoll('trash restore', [id], name !== path && ['--as', restored.path]))
     },
   })
 }
@@ -78,10 +92,10 @@ export async function trashPage({ root, signal }) {
     empty: [h('h2', {}, 'The trash is empty'), h('p', {}, 'Removed volumes, file systems and databases stay here, by default for a day.')],
     bulkActions: [
       { label: 'Restore…', run: entries => restoreAll(entries).then(refresh) },
-      { label: 'Delete permanently…', run: entries => purge(entries).then(refresh), danger: true },
+      { label: 'Delete permanently…', run: entries => purge(entries).then(refresh), applies: purgeable, danger: true },
     ],
     columns: [
-      { title: 'Name', class: 'name', sortBy: entry => entry.path, cell: entry => entry.path },
+      { title: 'Name', class: 'name', sortBy: entry => entry.path, cell: nameCell },
       { title: 'Kind', class: 'minor', sortBy: noun, cell: noun },
       isAdmin() && { title: 'Owner', class: 'minor', sortBy: entry => entry.owner ?? '', cell: entry => entry.owner },
       { title: 'Holds', class: 'number minor', sortBy: entry => Number(entry.bytes ?? 0), cell: entry => entry.bytes && bytes(entry.bytes) },
@@ -91,7 +105,7 @@ export async function trashPage({ root, signal }) {
         title: 'Actions', class: 'actions',
         cell: entry => [
           button('Restore…', () => restoreOne(entry).then(refresh), 'link'),
-          menu(entry.path, () => [{ label: 'Delete permanently…', run: () => purge([entry]).then(refresh), danger: true }]),
+          menuOf(entry.path, [purgeable(entry) && { label: 'Delete permanently…', run: () => purge([entry]).then(refresh), danger: true }]),
         ],
       },
     ],

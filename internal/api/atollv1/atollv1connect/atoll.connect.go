@@ -448,6 +448,9 @@ const (
 	InsightServiceListKeysProcedure = "/atoll.v1.InsightService/ListKeys"
 	// InsightServiceGetKeyProcedure is the fully-qualified name of the InsightService's GetKey RPC.
 	InsightServiceGetKeyProcedure = "/atoll.v1.InsightService/GetKey"
+	// InsightServiceGetPermissionsProcedure is the fully-qualified name of the InsightService's
+	// GetPermissions RPC.
+	InsightServiceGetPermissionsProcedure = "/atoll.v1.InsightService/GetPermissions"
 	// EncryptionServiceGetEncryptionProcedure is the fully-qualified name of the EncryptionService's
 	// GetEncryption RPC.
 	EncryptionServiceGetEncryptionProcedure = "/atoll.v1.EncryptionService/GetEncryption"
@@ -473,6 +476,12 @@ const (
 	// S3ServiceRevokeAccessKeyProcedure is the fully-qualified name of the S3Service's RevokeAccessKey
 	// RPC.
 	S3ServiceRevokeAccessKeyProcedure = "/atoll.v1.S3Service/RevokeAccessKey"
+	// S3ServiceGetBucketRulesProcedure is the fully-qualified name of the S3Service's GetBucketRules
+	// RPC.
+	S3ServiceGetBucketRulesProcedure = "/atoll.v1.S3Service/GetBucketRules"
+	// S3ServiceSetBucketRulesProcedure is the fully-qualified name of the S3Service's SetBucketRules
+	// RPC.
+	S3ServiceSetBucketRulesProcedure = "/atoll.v1.S3Service/SetBucketRules"
 )
 
 // ClusterServiceClient is a client for the atoll.v1.ClusterService service.
@@ -5073,6 +5082,9 @@ type InsightServiceClient interface {
 	ListKeys(context.Context, *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error)
 	// GetKey returns a page of a key's value.
 	GetKey(context.Context, *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error)
+	// GetPermissions tells which of some calls the caller may make. It changes nothing, and
+	// leaves no event for those that would be refused.
+	GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error)
 }
 
 // NewInsightServiceClient constructs a client for the atoll.v1.InsightService service. By default,
@@ -5128,6 +5140,12 @@ func NewInsightServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(insightServiceMethods.ByName("GetKey")),
 			connect.WithClientOptions(opts...),
 		),
+		getPermissions: connect.NewClient[atollv1.GetPermissionsRequest, atollv1.GetPermissionsResponse](
+			httpClient,
+			baseURL+InsightServiceGetPermissionsProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetPermissions")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -5140,6 +5158,7 @@ type insightServiceClient struct {
 	listClients       *connect.Client[atollv1.ListClientsRequest, atollv1.ListClientsResponse]
 	listKeys          *connect.Client[atollv1.ListKeysRequest, atollv1.ListKeysResponse]
 	getKey            *connect.Client[atollv1.GetKeyRequest, atollv1.GetKeyResponse]
+	getPermissions    *connect.Client[atollv1.GetPermissionsRequest, atollv1.GetPermissionsResponse]
 }
 
 // GetHistory calls atoll.v1.InsightService.GetHistory.
@@ -5205,6 +5224,15 @@ func (c *insightServiceClient) GetKey(ctx context.Context, req *atollv1.GetKeyRe
 	return nil, err
 }
 
+// GetPermissions calls atoll.v1.InsightService.GetPermissions.
+func (c *insightServiceClient) GetPermissions(ctx context.Context, req *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
+	response, err := c.getPermissions.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // InsightServiceHandler is an implementation of the atoll.v1.InsightService service.
 type InsightServiceHandler interface {
 	// GetHistory returns the load and capacity of the whole cluster for up to 24 hours.
@@ -5225,6 +5253,9 @@ type InsightServiceHandler interface {
 	ListKeys(context.Context, *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error)
 	// GetKey returns a page of a key's value.
 	GetKey(context.Context, *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error)
+	// GetPermissions tells which of some calls the caller may make. It changes nothing, and
+	// leaves no event for those that would be refused.
+	GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error)
 }
 
 // NewInsightServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -5276,6 +5307,12 @@ func NewInsightServiceHandler(svc InsightServiceHandler, opts ...connect.Handler
 		connect.WithSchema(insightServiceMethods.ByName("GetKey")),
 		connect.WithHandlerOptions(opts...),
 	)
+	insightServiceGetPermissionsHandler := connect.NewUnaryHandlerSimple(
+		InsightServiceGetPermissionsProcedure,
+		svc.GetPermissions,
+		connect.WithSchema(insightServiceMethods.ByName("GetPermissions")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.InsightService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case InsightServiceGetHistoryProcedure:
@@ -5292,6 +5329,8 @@ func NewInsightServiceHandler(svc InsightServiceHandler, opts ...connect.Handler
 			insightServiceListKeysHandler.ServeHTTP(w, r)
 		case InsightServiceGetKeyProcedure:
 			insightServiceGetKeyHandler.ServeHTTP(w, r)
+		case InsightServiceGetPermissionsProcedure:
+			insightServiceGetPermissionsHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -5327,6 +5366,10 @@ func (UnimplementedInsightServiceHandler) ListKeys(context.Context, *atollv1.Lis
 
 func (UnimplementedInsightServiceHandler) GetKey(context.Context, *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetKey is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetPermissions is not implemented"))
 }
 
 // EncryptionServiceClient is a client for the atoll.v1.EncryptionService service.
@@ -5619,6 +5662,11 @@ type S3ServiceClient interface {
 	ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error)
 	// RevokeAccessKey deletes a key. When it returns, no server accepts a new request with it.
 	RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error)
+	// GetBucketRules returns a bucket's policy, lifecycle and CORS rules.
+	GetBucketRules(context.Context, *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error)
+	// SetBucketRules replaces or deletes one of them, with the checks of S3's PutBucketPolicy,
+	// PutBucketLifecycleConfiguration or PutBucketCors.
+	SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error)
 }
 
 // NewS3ServiceClient constructs a client for the atoll.v1.S3Service service. By default, it uses
@@ -5650,6 +5698,18 @@ func NewS3ServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 			connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
 			connect.WithClientOptions(opts...),
 		),
+		getBucketRules: connect.NewClient[atollv1.GetBucketRulesRequest, atollv1.BucketRules](
+			httpClient,
+			baseURL+S3ServiceGetBucketRulesProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("GetBucketRules")),
+			connect.WithClientOptions(opts...),
+		),
+		setBucketRules: connect.NewClient[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse](
+			httpClient,
+			baseURL+S3ServiceSetBucketRulesProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -5658,6 +5718,8 @@ type s3ServiceClient struct {
 	createAccessKey *connect.Client[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse]
 	listAccessKeys  *connect.Client[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse]
 	revokeAccessKey *connect.Client[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey]
+	getBucketRules  *connect.Client[atollv1.GetBucketRulesRequest, atollv1.BucketRules]
+	setBucketRules  *connect.Client[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse]
 }
 
 // CreateAccessKey calls atoll.v1.S3Service.CreateAccessKey.
@@ -5687,6 +5749,24 @@ func (c *s3ServiceClient) RevokeAccessKey(ctx context.Context, req *atollv1.Revo
 	return nil, err
 }
 
+// GetBucketRules calls atoll.v1.S3Service.GetBucketRules.
+func (c *s3ServiceClient) GetBucketRules(ctx context.Context, req *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
+	response, err := c.getBucketRules.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetBucketRules calls atoll.v1.S3Service.SetBucketRules.
+func (c *s3ServiceClient) SetBucketRules(ctx context.Context, req *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
+	response, err := c.setBucketRules.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // S3ServiceHandler is an implementation of the atoll.v1.S3Service service.
 type S3ServiceHandler interface {
 	// CreateAccessKey makes a key. Its response is the only one that has the secret.
@@ -5695,6 +5775,11 @@ type S3ServiceHandler interface {
 	ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error)
 	// RevokeAccessKey deletes a key. When it returns, no server accepts a new request with it.
 	RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error)
+	// GetBucketRules returns a bucket's policy, lifecycle and CORS rules.
+	GetBucketRules(context.Context, *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error)
+	// SetBucketRules replaces or deletes one of them, with the checks of S3's PutBucketPolicy,
+	// PutBucketLifecycleConfiguration or PutBucketCors.
+	SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error)
 }
 
 // NewS3ServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -5722,6 +5807,18 @@ func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (s
 		connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
 		connect.WithHandlerOptions(opts...),
 	)
+	s3ServiceGetBucketRulesHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceGetBucketRulesProcedure,
+		svc.GetBucketRules,
+		connect.WithSchema(s3ServiceMethods.ByName("GetBucketRules")),
+		connect.WithHandlerOptions(opts...),
+	)
+	s3ServiceSetBucketRulesHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceSetBucketRulesProcedure,
+		svc.SetBucketRules,
+		connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.S3Service/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case S3ServiceCreateAccessKeyProcedure:
@@ -5730,6 +5827,10 @@ func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (s
 			s3ServiceListAccessKeysHandler.ServeHTTP(w, r)
 		case S3ServiceRevokeAccessKeyProcedure:
 			s3ServiceRevokeAccessKeyHandler.ServeHTTP(w, r)
+		case S3ServiceGetBucketRulesProcedure:
+			s3ServiceGetBucketRulesHandler.ServeHTTP(w, r)
+		case S3ServiceSetBucketRulesProcedure:
+			s3ServiceSetBucketRulesHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -5749,4 +5850,12 @@ func (UnimplementedS3ServiceHandler) ListAccessKeys(context.Context, *atollv1.Li
 
 func (UnimplementedS3ServiceHandler) RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.RevokeAccessKey is not implemented"))
+}
+
+func (UnimplementedS3ServiceHandler) GetBucketRules(context.Context, *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.GetBucketRules is not implemented"))
+}
+
+func (UnimplementedS3ServiceHandler) SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.SetBucketRules is not implemented"))
 }

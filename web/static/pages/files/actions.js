@@ -3,6 +3,7 @@ import { call, request, UserError } from '../../lib/api.js'
 import { askForEach } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
 import { plural } from '../../lib/format.js'
+import { may } from '../../lib/permissions.js'
 import { toast } from '../../lib/toast.js'
 import { fileURL } from './gateway.js'
 import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
@@ -19,6 +20,7 @@ import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
  * @property {string} path
  * @property {string} [remote] is set for a copy, whose medium need not exist here
  * @property {string} [title] is shown instead of a copy's name
+ * @property {import('../../lib/permissions.js').Permissions} [permissions] those for the medium; a copy has none
  */
 
 /** @param {Entry} entry */
@@ -113,24 +115,28 @@ async function saveBeforeRestore(medium, version) {
 }
 
 /**
- * Saves the current state as a version, and copies entries of an older one back to where they were.
+ * Saves the current state as a version, if the user may, and copies entries of an older one back to where they were.
  * @param {Place} place
  * @param {string} version
  * @param {Entry[]} entries
  */
-export async function restoreEntries({ medium, path }, version, entries) {
+export async function restoreEntries(place, version, entries) {
+  const { medium, path } = place
+  const saves = may(place, 'CreateVersion')
   const source = `${medium}@${version}`
   let saved = ''
   const restored = await askForEach({
     title: `Restore ${subject(entries)} from ${source}?`,
-    note: `The current state of ${medium} is saved as a version first. Files of the same name are then replaced, and other files stay.`,
-    fields: [{ name: 'discard', type: 'checkbox', label: 'Discard the replaced files: save no version' }],
-    button: 'Restore',
+    note: saves
+      ? `The current state of ${medium} is saved as a version first. Files of the same name are then replaced, and other files stay.`
+      : `Files of the same name are replaced and lost, because only the owner of ${medium} can save a version first. Other files stay.`,
+    fields: [saves && { name: 'discard', type: 'checkbox', label: 'Discard the replaced files: save no version' }],
+    button: saves ? 'Restore' : 'Discard and restore',
     danger: true,
     items: entries,
     label,
     before: async ({ discard }) => {
-      if (!discard && !saved) saved = await saveBeforeRestore(medium, version)
+      if (saves && !discard && !saved) saved = await saveBeforeRestore(medium, version)
     },
     each: entry => {
       const file = join(path, entry.path)

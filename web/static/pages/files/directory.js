@@ -3,7 +3,8 @@ import { UserError } from '../../lib/api.js'
 import { add, h } from '../../lib/dom.js'
 import { bytes } from '../../lib/format.js'
 import { filesLink, titleQuery } from '../../lib/links.js'
-import { menu } from '../../lib/menu.js'
+import { menuOf } from '../../lib/menu.js'
+import { may } from '../../lib/permissions.js'
 import { poller } from '../../lib/poll.js'
 import { Table } from '../../lib/table.js'
 import { attempt, button, card, pill, when } from '../../lib/widgets.js'
@@ -21,13 +22,14 @@ import { upload } from './upload.js'
  * @param {Place} place
  * @param {Entry} entry
  */
-function nameCell({ name, source, path, title }, entry) {
+function nameCell({ name, source, path, title, version }, entry) {
   const text = showPath(entry.path)
   const file = join(path, entry.path)
   if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) + titleQuery(title) }, text + '/')
   if (entry.type === 'other') return [text, ' ', pill('special file')]
   return [
     h('a', { href: fileURL(source, file), target: '_blank', rel: 'noopener' }, text),
+    entry.versioned && !version && [' ', Object.assign(pill('versioned'), { title: 'Only an S3 client can change or delete it.' })],
     entry.target && h('span', { class: 'soft' }, ' → ', entry.target),
   ]
 }
@@ -41,16 +43,18 @@ function nameCell({ name, source, path, title }, entry) {
 function entryTable(place, refresh, versioned) {
   const restore = (/** @type {Entry[]} */ entries) => restoreEntries(place, place.version, entries)
   const remove = (/** @type {Entry[]} */ entries) => deleteEntries(place, entries).then(refresh)
+  const changeable = (/** @type {Entry} */ entry) => may(place, 'write') && !entry.versioned
+  const bulkAction = place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }
   const actionsCell = (/** @type {Entry} */ entry) => {
     const download = `${fileURL(place.source, join(place.path, entry.path))}?download`
     return [
       entry.type === 'file' && h('a', { class: 'minor', href: download, download: true }, 'Download'),
-      !!place.version && !place.remote && button('Restore…', () => restore([entry]), 'link'),
-      (entry.type === 'file' || !place.version) && menu(showPath(entry.path), () => [
+      !!place.version && changeable(entry) && button('Restore…', () => restore([entry]), 'link'),
+      menuOf(showPath(entry.path), [
         entry.type === 'file' && { label: 'Download', run: () => h('a', { href: download, download: true }).click() },
         entry.type === 'file' && versioned() && { label: 'Versions and lock…', run: () => showObjectVersions(place.source, join(place.path, entry.path)) },
-        !place.version && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
-        !place.version && { label: 'Delete…', run: () => remove([entry]), danger: true },
+        !place.version && changeable(entry) && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
+        !place.version && changeable(entry) && { label: 'Delete…', run: () => remove([entry]), danger: true },
       ]),
     ]
   }
@@ -60,8 +64,8 @@ function entryTable(place, refresh, versioned) {
     label: entry => showPath(entry.path),
     searchText: entry => showPath(entry.path),
     sort: 'Name',
-    empty: place.version ? 'This directory was empty.' : 'This directory is empty. Drop files or folders here to upload them.',
-    bulkActions: place.remote ? undefined : [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
+    empty: place.version ? 'This directory was empty.' : `This directory is empty.${may(place, 'write') ? ' Drop files or folders here to upload them.' : ''}`,
+    bulkActions: may(place, 'write') ? [{ ...bulkAction, applies: changeable }] : undefined,
     columns: [
       { title: 'Name', class: 'name', sortBy: entry => (entry.type === 'dir' ? 'd ' : 'f ') + showPath(entry.path), cell: entry => nameCell(place, entry) },
       { title: 'Size', class: 'number', sortBy: entry => entry.type === 'file' ? entry.size : -1, cell: entry => entry.type === 'file' && bytes(entry.size) },
@@ -70,6 +74,19 @@ function entryTable(place, refresh, versioned) {
       { title: 'Actions', class: 'actions', cell: actionsCell },
     ],
   }))
+}
+
+/**
+ * Marks the entries of a version whose counterparts in the current state S3 has versioned. A restore cannot replace those.
+ * @param {Place} place
+ * @param {Entry[]} entries
+ * @param {AbortSignal} signal
+ */
+async function markIrreplaceable({ medium, path }, entries, signal) {
+  if (!(await readObjectVersions(medium, '', signal)).versioning) return
+  const current = await readEntries(`${fileURL(medium, path)}?list&versioned`, signal)
+  const versioned = new Set(current.entries.filter(entry => entry.versioned).map(entry => entry.path))
+  for (const entry of entries) entry.versioned = versioned.has(entry.path)
 }
 
 /**
@@ -89,8 +106,10 @@ export async function showDirectory(root, buttons, place, signal) {
   let missing = false
   const load = async () => {
     try {
-      const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?list`, signal)
+      const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?list${place.version ? '' : '&versioned'}`, signal)
       versioned = !!(await probe)?.versioning
+      // The directory need not exist any more, and a version is readable while the current state is not.
+      if (place.version && may(place, 'write')) await markIrreplaceable(place, entries, signal).catch(() => {})
       table.setRows(entries)
       notice.textContent = `Only ${maxEntries.toLocaleString('en')} entries of this directory are shown.`
       notice.hidden = !truncated
@@ -106,7 +125,8 @@ export async function showDirectory(root, buttons, place, signal) {
   }
   const { start, refresh } = poller(15, signal, load)
   await (place.version ? load() : start()) // a version does not change
-  if (place.version || missing) return
+  if ((await probe)?.versioning) add(buttons, h('a', { class: 'button', href: `${filesLink(place.name, place.path)}?deleted` }, 'Deleted objects'))
+  if (place.version || missing || !may(place, 'write')) return
 
   const send = (/** @type {import('./upload.js').LocalFile[]} */ files) => upload(place, files).then(refresh)
   const picker = h('input', {

@@ -12,6 +12,7 @@ import { pathOf } from './paths.js'
  * @property {string} [mode]
  * @property {string} [etag]
  * @property {string} [target]
+ * @property {boolean} [versioned] only S3 can replace or remove it, or something below it
  * @property {'added' | 'removed' | 'modified' | 'attributes'} [what]
  */
 

@@ -19,21 +19,34 @@ import { showPath } from './paths.js'
  */
 
 /**
+ * @typedef {object} Versioning
+ * @property {boolean} versioning
+ * @property {boolean} [suspended]
+ * @property {boolean} [object_lock]
+ * @property {{mode: string, days?: number, years?: number}} [default_retention]
+ */
+
+/**
  * @param {string} source NAME or NAME@NUMBER
  * @param {string} path "" asks only whether there is versioning
  * @param {AbortSignal} [signal]
- * @returns {Promise<{versioning: boolean, versions: ObjectVersion[], more?: boolean}>}
+ * @returns {Promise<Versioning & {versions: ObjectVersion[], more?: boolean}>}
  */
 export async function readObjectVersions(source, path, signal) {
   const response = await request('GET', `${fileURL(source, path)}?object-versions`, { signal })
   return response.json()
 }
 
-/** @param {ObjectVersion} version */
-function item({ id, time, size, marker, mode, until, hold }) {
+/**
+ * @param {ObjectVersion} version
+ * @param {number} index 0 for the newest
+ */
+function item({ id, time, size, marker, mode, until, hold }, index) {
+  const locked = !!until && Date.parse(until) > Date.now()
   return h('li', {},
-    h('span', { class: 'mono' }, id), ' ', marker ? pill('delete marker') : bytes(size), ', ', when(time), ' ', !!hold && pill('legal hold'),
-    !!until && h('div', { class: 'soft' }, `${mode} until ${dateTime(until)}`))
+    h('div', { class: 'row' }, h('span', { class: 'mono' }, id),
+      index === 0 && pill('latest', 'accent'), marker && pill('delete marker'), locked && pill('locked', 'warn'), hold && pill('legal hold', 'warn')),
+    h('div', { class: 'soft' }, !marker && `${bytes(size)}, `, when(time), until && `; ${mode} until ${dateTime(until)}`))
 }
 
 /**
@@ -45,7 +58,8 @@ export async function showObjectVersions(source, path) {
   const { versions, more } = await readObjectVersions(source, path)
   return ask({
     title: `Versions of ${showPath(path)}`,
-    note: `${more ? 'Only the newest are shown. ' : ''}An S3 client reads, locks and deletes them by their IDs.`,
-    body: h('ul', { class: 'names' }, versions.map(item)),
+    note: `${more ? 'Only the newest are shown. ' : ''}An S3 client reads, locks and deletes them by their IDs.` +
+      (versions[0]?.marker ? ' Deleting the marker brings the object back.' : ''),
+    body: h('ul', { class: 'object-versions', tabindex: 0 }, versions.map(item)),
   })
 }

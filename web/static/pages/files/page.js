@@ -1,10 +1,14 @@
 // The files of a file system: now, in a version, in a copy at a remote, or what changed since a version.
+import { call } from '../../lib/api.js'
 import { add, h } from '../../lib/dom.js'
 import { dateTime } from '../../lib/format.js'
 import { filesLink, mediumLink, remoteLink, titleQuery } from '../../lib/links.js'
+import { fetchPermissions } from '../../lib/permissions.js'
 import { findVersion, listVersions, versionLabel } from '../../lib/versions.js'
 import { pageHead, select } from '../../lib/widgets.js'
+import { marks } from '../media/marks.js'
 import { showChanges } from './changes.js'
+import { showDeleted } from './deleted.js'
 import { showDirectory } from './directory.js'
 import { parseAddress, showPath } from './paths.js'
 
@@ -56,15 +60,23 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   }
   const since = params.get('since') ?? ''
   const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
-  const { versions } = await listVersions(medium, signal)
+  const [{ versions }, record, found] = await Promise.all([
+    listVersions(medium, signal), call('VolumeService/GetVolume', { name: medium }, signal), fetchPermissions([medium], ['CreateVersion'], signal),
+  ])
+  const [permissions] = found.values()
 
   // Requests use a version's number: "last" can mean another version by the time the user acts.
   const pin = (/** @type {string} */ label) => label === 'cur' ? '' : findVersion(versions, label)?.number ?? label
-  const place = { medium, name, path, version: pin(version), source: pin(version) ? `${medium}@${pin(version)}` : medium }
+  const place = { medium, name, path, version: pin(version), source: pin(version) ? `${medium}@${pin(version)}` : medium, permissions }
 
   const pickers = versions.length > 0 && h('div', { class: 'row pickers' },
     versionPicker('Version', 'Current state', 'Version', versions, version, to => filesLink(to ? `${medium}@${to}` : medium, path) + query(since)),
     versionPicker('Compare', 'All files', 'Changes since', versions, since, from => filesLink(name, path) + query(from)))
-  add(root, pageHead(breadcrumbs(place, query(since)), buttons), pickers)
+  add(root, pageHead([breadcrumbs(place, query(since)), h('span', { class: 'marks' }, marks({ ...record, permissions }))], buttons))
+  if (params.has('deleted')) {
+    add(buttons, h('a', { class: 'button', href: filesLink(name, path) }, 'All files'))
+    return showDeleted(root, place, signal)
+  }
+  add(root, pickers)
   await (since ? showChanges(root, place, pin(since) || since, signal) : showDirectory(root, buttons, place, signal))
 }

@@ -19,7 +19,7 @@ import { encodePath, join, showPath, split } from './paths.js'
  */
 async function stat(url) {
   try {
-    return await (await request('GET', `${url}?stat`)).json()
+    return await (await request('GET', `${url}?stat&versioned`)).json()
   } catch (error) {
     if (error instanceof UserError && error.status === 404) return undefined
     throw error
@@ -51,9 +51,10 @@ async function findExisting(place, files) {
  * @returns {Promise<Upload[]>} those that the user wants
  */
 async function confirmReplacing(place, uploads) {
-  const conflicts = uploads.filter(({ existing }) => existing?.type === 'file')
+  const replaces = (/** @type {Upload} */ { existing }) => existing?.type === 'file' && !existing.versioned
+  const conflicts = uploads.filter(replaces)
   if (conflicts.length === 0) return uploads
-  const others = uploads.filter(({ existing }) => existing?.type !== 'file')
+  const others = uploads.filter(upload => !replaces(upload))
   /** @type {Upload[]} */
   let wanted = []
   await ask({
@@ -79,6 +80,7 @@ async function confirmReplacing(place, uploads) {
  */
 async function send(place, { file, path, existing }, signal, progress) {
   if (existing && existing.type !== 'file') throw new UserError('A directory, link or special file has this name.')
+  if (existing?.versioned) throw new UserError('S3 has versioned this file, so only an S3 client can replace it.')
   const headers = {
     'Atoll-Time': new Date(file.lastModified).toISOString(),
     ...existing ? { 'If-Match': existing.etag ?? '' } : { 'If-None-Match': '*' },

@@ -1,14 +1,14 @@
 // The overview: health, capacity, history, and what goes on.
 import { call, stream } from '../../lib/api.js'
 import { add, h, update } from '../../lib/dom.js'
-import { atoll, plural, shell } from '../../lib/format.js'
+import { bytes, plural, shell } from '../../lib/format.js'
 import { poll, poller } from '../../lib/poll.js'
 import { healthTones, problemList } from '../../lib/problems.js'
 import { isAdmin, seesCluster } from '../../lib/session.js'
 import { fetchStatus, lastStatus } from '../../lib/status.js'
 import { bar, card, cardHead, command, facts, pageHead, when } from '../../lib/widgets.js'
 import { eventText } from '../events.js'
-import { loginFlags } from '../medium/connect.js'
+import { createCommand } from '../media/actions.js'
 import { problemControl } from '../nodes/hosts.js'
 import { repairProgress } from '../nodes/repair.js'
 import { capacityCard } from './capacity.js'
@@ -50,8 +50,10 @@ function health(status, refresh) {
       ['Media', isAdmin() && !status.stale && [
         link('#volumes', plural(volumes, 'volume')), ', ', link('#fs', plural(fileSystems, 'file system')), ', ', link('#db', plural(databases, 'database')),
       ]],
+      ['Locks', seesCluster() && !!status.lockedMedia && `in ${plural(status.lockedMedia, 'medium', 'media')}` +
+        (status.lockedBytes ? `, which hold up to ${bytes(status.lockedBytes)}` : '')],
       ['Remotes', status.remotes?.map(({ name, media = 0, oldest }) => h('div', {},
-        link('#remotes', name), `: ${plural(media, 'medium', 'media')}`, oldest?.time && [', oldest copy ', when(oldest.time)]))],
+        isAdmin() ? link('#remotes', name) : name, `: ${plural(media, 'medium', 'media')}`, oldest?.time && [', oldest copy ', when(oldest.time)]))],
     ]),
   ]
 }
@@ -62,17 +64,15 @@ function health(status, refresh) {
  * @returns {Child[]}
  */
 function firstSteps(status, directory) {
-  const create = (/** @type {string} */ kind, /** @type {string} */ name, size = '') =>
-    atoll(`${kind} create`, [directory ? `${directory}/${name}` : name, size], loginFlags())
   const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(status.processes?.find(process => process.answering)?.redis ?? '') ?? []
   return [
     h('h2', {}, 'First steps'),
     h('p', {}, 'Create a ', h('a', { href: '#volumes' }, 'volume'), ' (a disk), a ', h('a', { href: '#fs' }, 'file system'), ' or a ',
       h('a', { href: '#db' }, 'database'), ' here, or in a terminal:'),
-    command(create('volume', 'disk1', '10G')),
-    command(create('fs', 'photos')),
+    command(createCommand('volume', directory)),
+    command(createCommand('fs', directory)),
     // Beyond loopback, redis-cli also needs a certificate and a login.
-    command(host === '127.0.0.1' && isAdmin() ? shell('redis-cli', '-p', port, 'SET', 'greeting', 'hello') : create('db', 'cache')),
+    command(host === '127.0.0.1' && isAdmin() ? shell('redis-cli', '-p', port, 'SET', 'greeting', 'hello') : createCommand('db', directory)),
   ]
 }
 

@@ -6,6 +6,7 @@ import { atoll, plural } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { parseVolumeSize } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
+import { loginFlags } from '../medium/connect.js'
 import { confirmIdentity } from './identity.js'
 import { kinds } from './kinds.js'
 import { redundancyField } from './redundancy.js'
@@ -23,13 +24,26 @@ function subject(media) {
   return media.length === 1 ? media[0].name : plural(media.length, kinds[media[0].kind].noun)
 }
 
-/** @param {import('../../lib/types.js').Kind} kind */
-export async function createMedium(kind) {
+/**
+ * @param {import('../../lib/types.js').Kind} kind
+ * @param {string} [directory] the only one in which the user may create media
+ * @returns {string} a command with which this user can create a medium
+ */
+export function createCommand(kind, directory) {
+  const [name, size] = kinds[kind].example
+  return atoll(`${kind} create`, [directory ? `${directory}/${name}` : name, size], loginFlags())
+}
+
+/**
+ * @param {import('../../lib/types.js').Kind} kind
+ * @param {string} [directory] the only one in which the user may create media
+ */
+export async function createMedium(kind, directory) {
   await ask({
     title: `New ${kinds[kind].noun}`,
     button: 'Create',
     fields: [
-      { name: 'name', label: 'Name' },
+      { name: 'name', label: 'Name', value: directory && `${directory}/`, help: directory && `You can create media only in ${directory}.` },
       kind === 'volume' && { name: 'size', label: 'Size', value: '10G', help: '10G and 10 GiB are binary, 10GB is decimal.' },
       await redundancyField(),
     ],
@@ -73,7 +87,8 @@ export function snapshotMedia(media) {
 export async function removeMedia(media) {
   const removed = await askForEach({
     title: `Move ${subject(media)} to the trash?`,
-    note: 'You can restore a medium, with its versions, until it expires from the trash.',
+    note: 'You can restore a medium, with its versions, until it expires from the trash.' +
+      (media.some(medium => medium.lockedUntil) ? ' One with locked versions stays there, and keeps its space, until the last lock ends.' : ''),
     button: 'Move to trash',
     danger: true,
     items: media,
@@ -84,6 +99,6 @@ export async function removeMedia(media) {
     },
   })
   if (removed.length === 0) return false
-  toast(`Moved ${subject(removed)} to the trash.`, removed.length === 1 ? atoll('rm', [removed[0].name]) : undefined)
+  toast(`Moved ${subject(removed)} to the trash.`, removed.length === 1 ? atoll('trash mv', [removed[0].name]) : undefined)
   return true
 }

@@ -1,17 +1,19 @@
 // The list of all volumes, file systems or databases.
-import { call, pagesOf } from '../../lib/api.js'
+import { call, pagesOf, UserError } from '../../lib/api.js'
 import { isBucket } from '../../lib/buckets.js'
 import { add, h } from '../../lib/dom.js'
 import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { filesLink, keysLink, mediumLink } from '../../lib/links.js'
-import { menu } from '../../lib/menu.js'
+import { menuOf } from '../../lib/menu.js'
+import { fetchClusterPermissions, fetchPermissions, may } from '../../lib/permissions.js'
 import { poller } from '../../lib/poll.js'
 import { healthTones } from '../../lib/problems.js'
 import { isAdmin } from '../../lib/session.js'
 import { Table } from '../../lib/table.js'
-import { button, card, command, pageHead, pill, when } from '../../lib/widgets.js'
-import { createMedium, removeMedia, snapshotMedia } from './actions.js'
+import { attempt, button, card, command, pageHead, pill, when } from '../../lib/widgets.js'
+import { createCommand, createMedium, removeMedia, snapshotMedia } from './actions.js'
 import { kinds } from './kinds.js'
+import { marks } from './marks.js'
 
 /** @typedef {import('../../lib/types.js').Medium} Medium */
 /** @typedef {import('../../lib/types.js').Kind} Kind */
@@ -45,9 +47,7 @@ function healthCell({ health }) {
 function nameCell(medium) {
   return [
     h('a', { href: mediumLink(medium.name) }, medium.name),
-    isBucket(medium) && [' ', pill('bucket')],
-    medium.public && [' ', pill('public', 'accent')],
-    medium.granted && [' ', pill(`${medium.granted}, from ${medium.owner}`, 'accent')],
+    marks(medium),
     medium.parent && [' ', pill('clone')],
     diskClasses(medium) && [' ', pill(diskClasses(medium))],
     medium.health && medium.health !== 'healthy' && h('div', { class: 'narrow' }, healthCell(medium)),
@@ -56,30 +56,54 @@ function nameCell(medium) {
 }
 
 /**
+ * Offers an action for a selection. That can reach to other pages of the list, whose permissions are not known yet.
+ * @param {string} label
+ * @param {import('../../lib/permissions.js').Call} needed
+ * @param {(media: Medium[]) => Promise<void>} run
+ * @returns {import('../../lib/table.js').BulkAction<Medium>}
+ */
+function bulkAction(label, needed, run) {
+  return {
+    label,
+    applies: medium => !medium.permissions || may(medium, needed),
+    async run(media) {
+      const found = await fetchPermissions(media.map(medium => medium.name), [needed])
+      const allowed = media.filter(medium => may({ permissions: found.get(medium.name) }, needed))
+      if (allowed.length === 0) throw new UserError('You may not do this with any of the selected media.')
+      await run(allowed)
+    },
+  }
+}
+
+/**
  * @param {Kind} kind
+ * @param {string | undefined} directory the only one in which the user may create media
  * @param {() => Promise<void>} refresh
+ * @param {() => void} turned
  * @returns {Table<Medium>}
  */
-function mediaTable(kind, refresh) {
-  const { noun, about, example } = kinds[kind]
+function mediaTable(kind, directory, refresh, turned) {
+  const { noun, about } = kinds[kind]
   const snapshot = (/** @type {Medium[]} */ media) => snapshotMedia(media).then(refresh)
   const remove = (/** @type {Medium[]} */ media) => removeMedia(media).then(refresh)
   const actionsCell = (/** @type {Medium} */ medium) => [
     kind === 'fs' && h('a', { href: filesLink(medium.name) }, 'Files'),
     kind === 'db' && h('a', { href: keysLink(medium.name) }, 'Keys'),
-    !medium.granted && menu(medium.name, () => [
-      { label: 'Snapshot…', run: () => snapshot([medium]) },
-      { label: 'Move to trash…', run: () => remove([medium]), danger: true },
+    menuOf(medium.name, [
+      may(medium, 'CreateVersion') && { label: 'Snapshot…', run: () => snapshot([medium]) },
+      may(medium, 'MoveToTrash') && { label: 'Move to trash…', run: () => remove([medium]), danger: true },
     ]),
   ]
   return new Table(/** @type {import('../../lib/table.js').TableOptions<Medium>} */ ({
     noun: [noun, noun + 's'],
     key: medium => medium.id,
     label: medium => medium.name,
-    searchText: medium => [medium.name, medium.owner, medium.description, medium.health !== 'healthy' && medium.health, isBucket(medium) && 'bucket'].filter(Boolean).join(' '),
+    searchText: medium => [medium.name, medium.owner, medium.description, medium.health !== 'healthy' && medium.health, isBucket(medium) && 'bucket', medium.public && 'public']
+      .filter(Boolean).join(' '),
     sort: 'Name',
-    empty: [h('h2', {}, `No ${noun}s yet`), h('p', {}, about), command(example)],
-    bulkActions: [{ label: 'Snapshot…', run: snapshot }, { label: 'Move to trash…', run: remove, danger: true }],
+    empty: [h('h2', {}, `No ${noun}s yet`), h('p', {}, about), command(createCommand(kind, directory))],
+    bulkActions: [bulkAction('Snapshot…', 'CreateVersion', snapshot), { ...bulkAction('Move to trash…', 'MoveToTrash', remove), danger: true }],
+    turned,
     columns: [
       { title: 'Name', class: 'name', sortBy: medium => medium.name, cell: nameCell },
       { title: 'Health', class: 'minor', sortBy: medium => medium.health ?? '', cell: healthCell },
@@ -116,8 +140,25 @@ async function countMissing(media, signal) {
  */
 export function mediaPage(kind) {
   return async ({ root, signal }) => {
-    const table = mediaTable(kind, () => refresh())
-    add(root, pageHead(kinds[kind].title, button(`New ${kinds[kind].noun}…`, () => createMedium(kind), 'main')), card(table.element))
+    const { directory } = await fetchClusterPermissions([], signal)
+    const table = mediaTable(kind, directory, () => refresh(), () => attempt(() => permit(table.visible.filter(medium => !medium.permissions))))
+    add(root, pageHead(kinds[kind].title, button(`New ${kinds[kind].noun}…`, () => createMedium(kind, directory), 'main')), card(table.element))
+
+    /** @type {Medium[]} */
+    let shown = []
+    /** @type {Map<string | undefined, import('../../lib/permissions.js').Permissions>} by the medium's ID */
+    const known = new Map()
+    const show = (/** @type {Medium[]} */ media) => {
+      shown = media
+      for (const medium of media) medium.permissions = known.get(medium.id)
+      table.setRows(media)
+    }
+    // Permissions cost the server a lookup for each medium, so only those on the screen are fetched.
+    const permit = async (/** @type {Medium[]} */ media) => {
+      const found = await fetchPermissions(media.map(medium => medium.name), ['CreateVersion', 'MoveToTrash'], signal)
+      for (const permissions of found.values()) known.set(permissions.id, permissions)
+      if (found.size > 0) show(shown)
+    }
 
     let complete = false
     const { start, refresh } = poller(5, signal, async () => {
@@ -125,11 +166,12 @@ export function mediaPage(kind) {
       const media = []
       for await (const page of pagesOf('VolumeService/ListVolumes', { kind }, signal)) {
         media.push(...page.volumes ?? [])
-        if (!complete && page.next && media.length > 0) table.setRows(media) // a long list shows as it arrives
+        if (!complete && page.next && media.length > 0) show(media) // a long list shows as it arrives
       }
       complete = true
-      table.setRows(media)
-      if (await countMissing(table.visible, signal)) table.setRows(media)
+      show(media)
+      await permit(table.visible)
+      if (await countMissing(table.visible, signal)) show(media)
     })
     await start()
   }

@@ -3,6 +3,7 @@ import { call } from '../../lib/api.js'
 import { isBucket } from '../../lib/buckets.js'
 import { fill, h } from '../../lib/dom.js'
 import { atoll, shell } from '../../lib/format.js'
+import { may } from '../../lib/permissions.js'
 import { currentSession, isAdmin } from '../../lib/session.js'
 import { button, cardHead, command } from '../../lib/widgets.js'
 import { createAccessKey } from '../accesskeys.js'
@@ -17,18 +18,22 @@ export function loginFlags() {
   return user === 'root' ? [] : ['--server', location.origin, '--user', user]
 }
 
+/** @param {Medium} medium */
+const readOnlyFlag = medium => !may(medium, 'write') && '--read-only'
+
 /**
  * @param {Medium} medium
  * @returns {Snippet[]}
  */
-function volumeSnippets({ name, urls = [], sharedUrl }) {
+function volumeSnippets(medium) {
+  const { name, urls = [], sharedUrl } = medium
   const sockets = urls.filter(url => url.includes('+unix:'))
   const tcp = sharedUrl ? [sharedUrl] : urls.filter(url => !sockets.includes(url))
   const usable = isAdmin() ? [...tcp, ...sockets] : tcp // the socket is for the server's user
   return [
-    ['Block device', atoll('volume attach', [name], loginFlags())],
+    ['Block device', atoll('volume attach', [name], readOnlyFlag(medium), loginFlags())],
     ['NBD', ...usable],
-    ['QEMU', ...usable.slice(0, 1).map(url => shell('-drive', `file=${url.replaceAll(',', ',,')},format=raw,if=virtio`))],
+    ['QEMU', ...usable.slice(0, 1).map(url => shell('-drive', `file=${url.replaceAll(',', ',,')},format=raw,if=virtio${may(medium, 'write') ? '' : ',readonly=on'}`))],
   ]
 }
 
@@ -36,11 +41,12 @@ function volumeSnippets({ name, urls = [], sharedUrl }) {
  * @param {Medium} medium
  * @returns {Snippet[]}
  */
-function fileSystemSnippets({ name, sharedUrl }) {
+function fileSystemSnippets(medium) {
+  const { name, sharedUrl } = medium
   const { origin } = sharedUrl ? new URL(sharedUrl) : location
   return [
-    ['Mount', atoll('mount', [name, '/mnt/' + name.split('/').at(-1)], loginFlags())],
-    ['Copy files', atoll('cp -r', ['.', name + ':/'], loginFlags())],
+    ['Mount', atoll('mount', [name, '/mnt/' + name.split('/').at(-1)], readOnlyFlag(medium), loginFlags())],
+    ['Copy files', atoll('cp -r', may(medium, 'write') ? ['.', name + ':/'] : [name + ':/', '.'], loginFlags())],
     ['HTTP', origin + fileURL(name, '')],
     ['WebDAV', origin + fileURL(name, '').replace(/:\/$/, '/')],
   ]
@@ -69,13 +75,14 @@ function authoritySnippet(loopback) {
  * @param {string} address HOST:PORT, where this server listens for S3 clients
  * @returns {Snippet[]}
  */
-function bucketSnippets({ name }, address) {
+function bucketSnippets(medium, address) {
+  const { name } = medium
   const { host, port, loopback } = reach(address)
   const endpoint = `${loopback ? 'http' : 'https'}://${host.includes(':') ? `[${host}]` : host}:${port}`
   return [
     authoritySnippet(loopback),
     [loopback ? 'S3 clients, on the server’s machine' : 'S3 clients',
-      `export $(${atoll('s3 key create', [], '--bucket', name, '-q', loginFlags())})`,
+      `export $(${atoll('s3 key create', [], '--bucket', name, readOnlyFlag(medium), '-q', loginFlags())})`,
       shell('aws', '--endpoint-url', endpoint, !loopback && ['--ca-bundle', 'ca.pem'], 's3', 'ls', 's3://' + name)],
   ]
 }

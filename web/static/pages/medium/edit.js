@@ -32,10 +32,11 @@ export const resize = ({ id, name, sizeBytes }) => ask({
 })
 
 /** @type {Dialog} */
-export const changeRedundancy = async ({ name, kind, redundancy: current }) => ask({
+export const changeRedundancy = async ({ name, kind, redundancy: current, permissions }) => ask({
   title: `Redundancy of ${name}`,
-  note: 'Existing data is converted in the background. Fewer replicas apply only to new data.',
-  fields: [await redundancyField(current)],
+  note: 'Existing data is converted in the background. ' +
+    (permissions?.holdsLocks ? 'It holds locks, so its redundancy cannot be lowered.' : 'Fewer replicas apply only to new data.'),
+  fields: [await redundancyField(current, permissions?.holdsLocks)],
   run: async values => {
     await call('VolumeService/SetRedundancy', { name, redundancy: values.redundancy })
     toast(`Changed the redundancy of ${name}: ${redundancy(values.redundancy)}.`, atoll(`${kind} set`, [name], '--redundancy', values.redundancy))
@@ -115,7 +116,7 @@ export const changeOwner = async ({ name, owner = 'root' }) => {
   const names = [...new Set([owner, ...users.map(user => user.name)])]
   return ask({
     title: `Owner of ${name}`,
-    note: 'Only the owner and administrators can see and use it.',
+    note: 'The former owner loses access, and so do those with a grant.',
     fields: [{ name: 'owner', label: 'Owner', value: owner, options: names.map(user => [user, user]) }],
     run: async values => {
       await call('NamespaceService/ChangeOwner', { path: name, owner: values.owner })
@@ -131,6 +132,6 @@ export const flatten = ({ name }) => ask({
   button: 'Flatten',
   run: async () => {
     await call('VersionService/Flatten', { name })
-    toast(`Flattening ${name} in the background.`, atoll('volume flatten', [name], '--background'))
+    toast(`Flattening ${name} in the background.`, atoll('flatten', [name], '--background'))
   },
 })

@@ -2,6 +2,7 @@
 import { call, UserError } from '../../lib/api.js'
 import { add, h, update } from '../../lib/dom.js'
 import { bytes, plural, redundancy } from '../../lib/format.js'
+import { may } from '../../lib/permissions.js'
 import { poll } from '../../lib/poll.js'
 import { healthTones, problemList } from '../../lib/problems.js'
 import { Table } from '../../lib/table.js'
@@ -138,6 +139,6 @@ function clientsCard(element, { name, kind }, signal) {
  */
 export async function healthPanel(element, medium, signal) {
   const [replicas, clients] = ['Replicas', 'Clients'].map(title => card(cardHead(title), h('p', { class: 'soft' }, 'Loading…')))
-  add(element, h('div', { class: 'medium-health' }, replicas, !medium.granted && clients))
-  await Promise.all([replicasCard(replicas, medium.name, signal), !medium.granted && clientsCard(clients, medium, signal)])
+  add(element, h('div', { class: 'medium-health' }, replicas, may(medium, 'ListClients') && clients))
+  await Promise.all([replicasCard(replicas, medium.name, signal), may(medium, 'ListClients') && clientsCard(clients, medium, signal)])
 }

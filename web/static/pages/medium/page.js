@@ -3,15 +3,17 @@ import { call } from '../../lib/api.js'
 import { isBucket } from '../../lib/buckets.js'
 import { add, fill, h, update } from '../../lib/dom.js'
 import { filesLink, keysLink } from '../../lib/links.js'
-import { menu } from '../../lib/menu.js'
+import { menuOf } from '../../lib/menu.js'
+import { fetchPermissions, may, mediumCalls } from '../../lib/permissions.js'
 import { isDenied, poller } from '../../lib/poll.js'
-import { isAdmin } from '../../lib/session.js'
 import { explain, isAbort } from '../../lib/toast.js'
 import { listVersions } from '../../lib/versions.js'
 import { button, card, pageHead } from '../../lib/widgets.js'
+import { bucketPanel } from '../bucket/panel.js'
 import { grantsCard } from '../grants.js'
 import { removeMedia, snapshotMedia } from '../media/actions.js'
 import { kinds } from '../media/kinds.js'
+import { marks } from '../media/marks.js'
 import { allocationMap } from './allocation.js'
 import { connectCard } from './connect.js'
 import { details } from './details.js'
@@ -27,23 +29,36 @@ import { versionTree } from './tree.js'
  */
 
 /**
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<Medium>} with the user's permissions
+ */
+async function fetchMedium(name, signal) {
+  /** @type {[Medium, Map<string, import('../../lib/permissions.js').Permissions>]} */
+  const [medium, found] = await Promise.all([call('VolumeService/GetVolume', { name }, signal), fetchPermissions([name], mediumCalls, signal)])
+  const parents = await fetchPermissions(medium.parent?.split('@', 1) ?? [], [], signal)
+  return { ...medium, permissions: [...found.values()][0], parentReadable: parents.size > 0 }
+}
+
+/**
  * @param {Medium} medium
+ * @param {HTMLElement} marked holds the marks
  * @param {Edit} edit
  */
-function head(medium, edit) {
+function head(medium, marked, edit) {
   const { path, title } = kinds[medium.kind]
   const remove = async () => {
     if (await removeMedia([medium])) location.hash = path
   }
-  return pageHead([h('a', { class: 'parent', href: '#' + path }, title), medium.name],
+  return pageHead([h('a', { class: 'parent', href: '#' + path }, title), medium.name, marked],
     medium.kind === 'fs' && h('a', { class: 'button', href: filesLink(medium.name) }, 'Files'),
     medium.kind === 'db' && h('a', { class: 'button', href: keysLink(medium.name) }, 'Keys'),
-    !medium.granted && button('Snapshot…', () => edit(current => snapshotMedia([current])), 'main'),
-    !medium.granted && menu(medium.name, () => [
-      { label: 'Rename…', run: () => rename(medium) },
-      isAdmin() && { label: 'Change owner…', run: () => edit(changeOwner) },
-      !!medium.parent && { label: 'Flatten…', run: () => edit(flatten) },
-      { label: 'Move to trash…', run: remove, danger: true },
+    may(medium, 'CreateVersion') && button('Snapshot…', () => edit(current => snapshotMedia([current])), 'main'),
+    menuOf(medium.name, [
+      may(medium, 'Rename') && { label: 'Rename…', run: () => rename(medium) },
+      may(medium, 'ChangeOwner') && { label: 'Change owner…', run: () => edit(changeOwner) },
+      may(medium, 'Flatten') && !!medium.parent && { label: 'Flatten…', run: () => edit(flatten) },
+      may(medium, 'MoveToTrash') && { label: 'Move to trash…', run: remove, danger: true },
     ]))
 }
 
@@ -61,8 +76,7 @@ function contain(element, drawing) {
 /** @type {import('../../lib/types.js').Page} */
 export async function mediumPage({ root, signal, argument, setSection }) {
   const [name] = argument.split('@')
-  /** @type {Medium} */
-  let medium = await call('VolumeService/GetVolume', { name }, signal)
+  let medium = await fetchMedium(name, signal)
   setSection(kinds[medium.kind].path)
 
   /** @type {Edit} */
@@ -70,19 +84,38 @@ export async function mediumPage({ root, signal, argument, setSection }) {
     if (await dialog(medium)) await Promise.all([detailsPoller.refresh(), versionsPoller.refresh()])
   }
   const detailsCard = card(details(medium, edit))
+  const marked = h('span', { class: 'marks' }, marks(medium))
   const connect = card()
+  const bucket = h('div', { class: 'page' })
   const grants = card()
   const health = h('div', { class: 'page' })
   const tree = versionTree(medium, edit)
   const allocation = medium.kind === 'volume' ? allocationMap(signal) : undefined
-  add(root, head(medium, edit), h('div', { class: 'cards' }, detailsCard, connect), health, tree.element, grants, allocation?.element)
+  add(root, head(medium, marked, edit), h('div', { class: 'cards' }, detailsCard, connect), bucket, health, tree.element, grants, allocation?.element)
 
+  let bucketLife = new AbortController()
+  const showGateways = () => {
+    bucketLife.abort()
+    bucketLife = new AbortController()
+    fill(bucket)
+    return Promise.all([
+      contain(connect, connectCard(connect, medium, signal)),
+      isBucket(medium) && contain(bucket, bucketPanel(bucket, medium, detailsPoller.refresh, AbortSignal.any([signal, bucketLife.signal]))),
+    ])
+  }
+  const offers = (/** @type {Medium} */ { permissions, parent }) => JSON.stringify([permissions?.calls, permissions?.readOnly, !parent])
+  const drawnFor = offers(medium)
   const detailsPoller = poller(5, signal, async () => {
-    const wasBucket = isBucket(medium)
-    medium = await call('VolumeService/GetVolume', { name }, signal)
+    const before = medium
+    medium = await fetchMedium(name, signal)
+    if (offers(medium) !== drawnFor && !document.querySelector('dialog[open]')) {
+      dispatchEvent(new Event('hashchange')) // This draws the page again, since all its parts offer actions.
+      return
+    }
     update(detailsCard, details(medium, edit))
+    update(marked, marks(medium))
     allocation?.setVolume(medium)
-    if (isBucket(medium) !== wasBucket) await contain(connect, connectCard(connect, medium, signal))
+    if (isBucket(medium) !== isBucket(before)) await showGateways()
   })
   const versionsPoller = poller(10, signal, async () => {
     try {
@@ -96,7 +129,7 @@ export async function mediumPage({ root, signal, argument, setSection }) {
     }
   })
   await Promise.all([
-    contain(connect, connectCard(connect, medium, signal)),
+    showGateways(),
     contain(grants, grantsCard(grants, medium, signal)),
     contain(health, healthPanel(health, medium, signal)),
     versionsPoller.start().then(detailsPoller.start), // listing the versions opens an idle medium, which then has figures

@@ -1,7 +1,7 @@
 // The rules by which a medium's versions are taken and expired, such as "hourly=24,every=15m:8".
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { atoll } from '../../lib/format.js'
+import { atoll, duration, seconds } from '../../lib/format.js'
 import { toast } from '../../lib/toast.js'
 
 const periods = ['hourly', 'daily', 'weekly', 'monthly', 'yearly']
@@ -23,6 +23,15 @@ export function describeSchedule(schedule) {
     const [interval, keep] = value.split(':')
     return name === 'every' ? `${keep} every ${interval}` : `${value} ${name}`
   }).join(', ')
+}
+
+/**
+ * @param {import('../../lib/types.js').Medium} medium
+ * @returns {string} its schedule with the options
+ */
+export function describeScheduleOf({ schedule, scheduleLock, scheduleSkipsUnchanged }) {
+  const options = [scheduleLock && `each locked for ${duration(seconds(scheduleLock))}`, scheduleSkipsUnchanged && 'only after changes']
+  return [describeSchedule(schedule), ...options].filter(Boolean).join('; ')
 }
 
 /** @type {import('./edit.js').Dialog} */

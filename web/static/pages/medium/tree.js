@@ -2,26 +2,29 @@
 import { h } from '../../lib/dom.js'
 import { bytes, dateTime, plural } from '../../lib/format.js'
 import { filesLink, keysLink, mediumLink } from '../../lib/links.js'
-import { menu } from '../../lib/menu.js'
+import { menuOf } from '../../lib/menu.js'
+import { may } from '../../lib/permissions.js'
 import { Table } from '../../lib/table.js'
 import { versionLabel } from '../../lib/versions.js'
 import { button, card, cardHead, pill, when } from '../../lib/widgets.js'
 import { parentLink } from './details.js'
+import { foldDense } from './fold.js'
 import { drawRow, layOut } from './graph.js'
 import * as actions from './version-actions.js'
 
 /** @typedef {import('../../lib/types.js').Medium} Medium */
 /** @typedef {import('../../lib/types.js').Version} Version */
 /** @typedef {{name: string, parent: string, version: string, trashed?: boolean}} Clone */
-/** @typedef {{versions: Version[], currentParent: string | undefined}} History */
+/** @typedef {{versions: Array<Version & {folded?: number}>, currentParent: string | undefined}} History */
 
 /**
  * @typedef {object} TreeNode
  * @property {string} id
- * @property {'current' | 'version' | 'clone' | 'origin'} type
+ * @property {'current' | 'version' | 'clone' | 'origin' | 'fold'} type
  * @property {string} [parent]
  * @property {Version} [version]
  * @property {Clone} [clone]
+ * @property {number} [folded] how many versions a fold stands for
  */
 
 /** @typedef {TreeNode & {graph: import('./graph.js').GraphRow, lanes: number}} TreeRow */
@@ -48,7 +51,8 @@ function treeNodes(medium, { versions, currentParent = 'origin' }, descendants) 
   /** @type {TreeNode[]} */
   const nodes = [{ id: 'current', type: 'current', parent: currentParent }]
   for (const version of versions) {
-    nodes.push(...clonesOf(version.number), { id: version.number, type: 'version', parent: version.parent ?? 'origin', version })
+    const { number: id, parent = 'origin', folded } = version
+    nodes.push(...clonesOf(id), folded ? { id, type: 'fold', parent, folded } : { id, type: 'version', parent, version })
   }
   // The clones of a version that is deleted or hidden have nothing to hang from.
   const listed = new Set(versions.map(version => version.number))
@@ -60,18 +64,21 @@ function treeNodes(medium, { versions, currentParent = 'origin' }, descendants) 
 /**
  * @param {Medium} medium
  * @param {TreeNode} node
+ * @param {() => void} unfold
  * @returns {import('../../lib/dom.js').Child}
  */
-function nameCell(medium, { type, version, clone }) {
+function nameCell(medium, { type, version, clone, folded }, unfold) {
+  if (folded) return [h('span', { class: 'soft' }, `${folded.toLocaleString('en')} more by the schedule `), button('Show all', unfold, 'link')]
   if (clone) return [h('a', { href: mediumLink(clone.name) }, clone.name), ' ', pill('clone')]
-  if (type === 'origin') return ['Cloned from ', parentLink(medium.parent ?? '')]
+  if (type === 'origin') return ['Cloned from ', parentLink(medium)]
   if (!version) return h('b', {}, 'Current state')
   return [
     h('span', { class: 'soft' }, `@${version.number} `),
     version.name && h('b', {}, version.name),
     version.last && [' ', pill('last', 'accent')],
     version.release && [' ', pill('release', 'ok')],
-    version.protected && [' ', pill(version.lockedUntil ? `locked until ${dateTime(version.lockedUntil)}` : 'protected', 'warn')],
+    version.protected && [' ', pill(version.lockedUntil ? 'locked' : 'protected', 'warn')],
+    version.lockedUntil && h('span', { class: 'soft' }, ` until ${dateTime(version.lockedUntil)}`),
     h('div', { class: 'soft narrow' }, when(version.time)),
     version.memo && h('div', { class: 'soft' }, version.memo),
   ]
@@ -82,22 +89,23 @@ function nameCell(medium, { type, version, clone }) {
  * @param {Version} version
  * @param {import('./page.js').Edit} edit
  */
-function actionsCell({ name, kind, granted }, version, edit) {
+function actionsCell(medium, version, edit) {
+  const { name, kind } = medium
   const fullName = `${name}@${versionLabel(version)}`
   const act = (/** @type {actions.VersionAction} */ action) => () => edit(() => action({ medium: name, fullName, version }))
   return [
-    kind === 'fs' && h('a', { class: !granted && 'minor', href: filesLink(fullName) }, 'Files'),
-    kind === 'db' && h('a', { class: !granted && 'minor', href: keysLink(fullName) }, 'Keys'),
-    !granted && button('Restore…', act(actions.restore), 'link'),
-    !granted && menu(fullName, () => [
+    kind === 'fs' && h('a', { class: 'minor', href: filesLink(fullName) }, 'Files'),
+    kind === 'db' && h('a', { class: 'minor', href: keysLink(fullName) }, 'Keys'),
+    may(medium, 'RestoreVersion') && button('Restore…', act(actions.restore), 'link'),
+    menuOf(fullName, [
       kind === 'fs' && { label: 'Browse files', run: () => { location.hash = filesLink(fullName) } },
       kind === 'fs' && { label: 'Changes since', run: () => { location.hash = `${filesLink(name)}?since=${version.number}` } },
       kind === 'db' && { label: 'Browse keys', run: () => { location.hash = keysLink(fullName) } },
-      { label: 'Clone…', run: act(actions.clone) },
-      { label: 'Edit…', run: act(actions.describe) },
-      !version.release && { label: 'Make it the release', run: act(actions.release) },
-      !version.lockedUntil && { label: version.protected ? 'Unprotect' : 'Protect', run: act(actions.toggleProtection) },
-      !version.protected && { label: 'Delete…', run: act(actions.remove), danger: true },
+      may(medium, 'CloneVersion') && { label: 'Clone…', run: act(actions.clone) },
+      may(medium, 'UpdateVersion') && { label: 'Edit…', run: act(actions.describe) },
+      may(medium, 'ReleaseVersion') && !version.release && { label: 'Make it the release', run: act(actions.release) },
+      may(medium, 'UpdateVersion') && !version.lockedUntil && { label: version.protected ? 'Unprotect' : 'Protect', run: act(actions.toggleProtection) },
+      may(medium, 'DeleteVersion') && !version.protected && { label: 'Delete…', run: act(actions.remove), danger: true },
     ]),
   ]
 }
@@ -108,12 +116,18 @@ function actionsCell({ name, kind, granted }, version, edit) {
  * @returns {{element: HTMLElement, show: (history: History, descendants: Clone[]) => void, fail: (reason: string) => void}}
  */
 export function versionTree(medium, edit) {
+  let folding = true
+  let redraw = () => {}
+  const unfold = () => {
+    folding = false
+    redraw()
+  }
   const table = new Table(/** @type {import('../../lib/table.js').TableOptions<TreeRow>} */ ({
     key: row => row.id,
     empty: 'No versions yet. A snapshot or a schedule creates them.',
     columns: [
       { title: '', class: 'graph', cell: row => drawRow(row.graph, row.lanes, row.type) },
-      { title: 'Version', class: 'name', cell: row => nameCell(medium, row) },
+      { title: 'Version', class: 'name', cell: row => nameCell(medium, row, unfold) },
       { title: 'Data', class: 'number minor', cell: ({ version }) => version && bytes(version.usedBytes) },
       { title: 'Taken', class: 'minor', cell: ({ version }) => when(version?.time) },
       { title: 'Actions', class: 'actions', cell: ({ version }) => version && actionsCell(medium, version, edit) },
@@ -124,9 +138,13 @@ export function versionTree(medium, edit) {
   return {
     element: card(cardHead('Versions and clones', amount), problem, table.element),
     show(history, descendants) {
-      const nodes = treeNodes(medium, history, descendants)
-      const { rows, lanes } = layOut(nodes)
-      table.setRows(nodes.length === 1 ? [] : nodes.map((node, i) => ({ ...node, graph: rows[i], lanes })))
+      const inUse = (/** @type {Version} */ version) => version.number === history.currentParent || !!version.children
+      redraw = () => {
+        const nodes = treeNodes(medium, { ...history, versions: folding ? foldDense(history.versions, inUse) : history.versions }, descendants)
+        const { rows, lanes } = layOut(nodes)
+        table.setRows(nodes.length === 1 ? [] : nodes.map((node, i) => ({ ...node, graph: rows[i], lanes })))
+      }
+      redraw()
       amount.textContent = history.versions.length > 0 ? plural(history.versions.length, 'version') : ''
       problem.textContent = ''
     },

@@ -1,9 +1,9 @@
 // What an administrator can do with a host, and with the cluster after an upgrade.
-import { call } from '../../lib/api.js'
+import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
 import { h } from '../../lib/dom.js'
 import { atoll } from '../../lib/format.js'
-import { toast } from '../../lib/toast.js'
+import { explain, toast } from '../../lib/toast.js'
 import { button } from '../../lib/widgets.js'
 
 /** @typedef {() => Promise<void>} Refresh */
@@ -13,10 +13,16 @@ import { button } from '../../lib/widgets.js'
  * @param {string} host
  * @param {Refresh} refresh
  */
-function startMaintenance(host, refresh) {
+async function startMaintenance(host, refresh) {
+  try {
+    await call('HostService/StartMaintenance', { host, duration: '1800s', dryRun: true })
+  } catch (error) {
+    if (!(error instanceof UserError) || error.code !== 'BUSY') throw error
+    return ask({ title: `${host} cannot be put in maintenance now`, note: explain(error) })
+  }
   return ask({
     title: `Put ${host} in maintenance?`, button: 'Start',
-    note: 'It hands over its media, and its absence starts no repair. This is refused if the cluster cannot spare the host.',
+    note: 'It hands over its media, and its absence starts no repair.',
     fields: [{ name: 'minutes', label: 'Ends by itself after', value: '30', options: [['30', '30 minutes'], ['120', '2 hours'], ['480', '8 hours'], ['1440', '24 hours']] }],
     run: async ({ minutes }) => {
       /** @type {{warnings?: string[]}} */

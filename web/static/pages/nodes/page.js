@@ -3,10 +3,11 @@ import { call } from '../../lib/api.js'
 import { add, h, update } from '../../lib/dom.js'
 import { bytes, duration, plural, seconds } from '../../lib/format.js'
 import { menu } from '../../lib/menu.js'
+import { fetchClusterPermissions, may } from '../../lib/permissions.js'
 import { poll } from '../../lib/poll.js'
 import { problemList } from '../../lib/problems.js'
 import { isAdmin } from '../../lib/session.js'
-import { fetchStatus } from '../../lib/status.js'
+import { fetchStatus, lastStatus } from '../../lib/status.js'
 import { bar, button, card, pageHead, pill, when } from '../../lib/widgets.js'
 import { addDisk, addMachine, nodeActions } from './actions.js'
 import { hostActions, problemControl } from './hosts.js'
@@ -124,7 +125,15 @@ export async function nodesPage({ root, signal }) {
     update(map, hosts.map(host => hostCard(host, servers.filter(server => server.host === host), all.filter(node => node.host === host),
       node => disk(node, all, actions(node.id)), hostControls(host))))
   })
-  add(root, pageHead('Nodes',
-    isAdmin() && answering()?.roles?.includes('node') && button('Add a disk…', () => addDisk(answering()?.host ?? 'this server', !!status.demo, refresh)),
-    isAdmin() && button('Add a machine…', () => addMachine(answering()?.api ?? location.host))), repair, map)
+  const buttons = h('div', { class: 'row' })
+  add(root, pageHead('Nodes', buttons), repair, map)
+  if (!isAdmin() || lastStatus()?.stale) return
+  const cluster = await fetchClusterPermissions(['AddDisk', 'CreateToken'], signal).catch(() => undefined) // The map is of use without a quorum.
+  if (!cluster) return
+  const demo = !!lastStatus()?.demo
+  add(buttons,
+    (demo || may(cluster, 'AddDisk')) && answering()?.roles?.includes('node') &&
+      button('Add a disk…', () => addDisk(answering()?.host ?? 'this server', demo, refresh)),
+    may(cluster, 'CreateToken') && button('Add a machine…', () => addMachine(answering()?.api ?? location.host)))
+  if (!may(cluster, 'CreateToken')) add(root, h('p', { class: 'soft' }, 'Media hold locks, so disks and machines can be added only with atoll on a server’s own machine.'))
 }

@@ -35,6 +35,8 @@
  * @property {number} [volumes]
  * @property {number} [fileSystems]
  * @property {number} [databases]
+ * @property {number} [lockedMedia]
+ * @property {string} [lockedBytes]
  * @property {boolean} [demo]
  * @property {boolean} [stale]
  * @property {import('../../lib/types.js').RemoteSummary[]} [remotes]

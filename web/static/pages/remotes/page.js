@@ -5,6 +5,7 @@ import { add, h, update } from '../../lib/dom.js'
 import { atoll, bytes, duration, plural, seconds } from '../../lib/format.js'
 import { mediumLink, remoteLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
+import { fetchClusterPermissions, may } from '../../lib/permissions.js'
 import { poller } from '../../lib/poll.js'
 import { Table } from '../../lib/table.js'
 import { toast } from '../../lib/toast.js'
@@ -82,7 +83,9 @@ export async function remotesPage({ root, signal }) {
   }))
   const cards = h('div', { class: 'cards', hidden: true })
   const rules = ruleCards(() => refresh())
-  add(root, pageHead('Remotes', button('Add remote…', () => addRemote().then(refresh), 'main')),
+  const addable = may(await fetchClusterPermissions(['AddRemote'], signal), 'AddRemote')
+  add(root, pageHead('Remotes', addable && button('Add remote…', () => addRemote().then(refresh), 'main')),
+    !addable && h('p', { class: 'soft' }, 'Media hold locks, so a remote can be added only with atoll on a server’s own machine.'),
     cards, rules.elements, card(cardHead('Last copies'), table.element))
   const { start, refresh } = poller(5, signal, async () => {
     /** @type {{remotes?: Remote[], summaries?: RemoteSummary[], media?: CopyState[]}} */

@@ -1,0 +1,58 @@
+package s3
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	gateway "github.com/atollstore/atoll/internal/gateway/s3"
+)
+
+// BucketRules implements service.BucketGateway.
+func (f *Frontend) BucketRules(ctx context.Context, m catalog.Medium) (*atollv1.BucketRules, error) {
+	bucket, err := backend{f}.bucketIn(m)
+	if err != nil {
+		return nil, err
+	}
+	exposure := bucket.Rules.Exposure()
+	out := &atollv1.BucketRules{
+		Policy: &atollv1.BucketDocument{}, Lifecycle: &atollv1.BucketDocument{}, Cors: &atollv1.BucketDocument{},
+		PolicyIgnored: exposure.PolicyIgnored, PolicyBlocked: exposure.PolicyBlocked, PublicObjects: exposure.PublicObjects,
+	}
+	for _, a := range exposure.Public {
+		out.Public = append(out.Public, &atollv1.PublicAccess{Prefix: a.Prefix, Exact: a.Exact, List: a.List, Acl: a.ACL})
+	}
+	for part, d := range map[gateway.Part]*atollv1.BucketDocument{gateway.PolicyPart: out.Policy, gateway.LifecyclePart: out.Lifecycle, gateway.CORSPart: out.Cors} {
+		if d.Text, d.Revision, err = f.gateway.Document(ctx, bucket, part); err != nil {
+			return nil, err
+		}
+		d.Text = strings.ToValidUTF8(d.Text, "\uFFFD") // JSON's decoder has read a policy in the same way.
+	}
+	return out, nil
+}
+
+// SetBucketRules implements service.BucketGateway.
+func (f *Frontend) SetBucketRules(ctx context.Context, m catalog.Medium, r *atollv1.SetBucketRulesRequest) error {
+	bucket, err := backend{f}.bucketIn(m)
+	if err != nil {
+		return err
+	}
+	return f.gateway.SetDocument(ctx, bucket, gateway.Part(r.Part), r.Text, r.Revision)
+}
+
+// bucketIn returns the bucket that a record describes, with its rules.
+func (b backend) bucketIn(m catalog.Medium) (bucket gateway.Bucket, err error) {
+	if !isBucket(m) {
+		return bucket, api.WithHint(fmt.Errorf("%q is no bucket: %w", m.Name, atoll.ErrInvalid), `"atoll s3 bucket enable" makes a file system one`)
+	}
+	if err := b.env.Catalog.State().RequireLevel(catalog.LevelS3, "a bucket", atoll.ErrUnsupported); err != nil {
+		return bucket, err
+	}
+	bucket = bucketOf(m)
+	bucket.Rules, err = rulesOf(m)
+	return bucket, err
+}

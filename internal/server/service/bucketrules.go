@@ -1,0 +1,46 @@
+package service
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/naming"
+)
+
+// BucketGateway reads and changes the rules of a bucket. It checks no permissions.
+type BucketGateway interface {
+	BucketRules(ctx context.Context, m catalog.Medium) (*atollv1.BucketRules, error)
+	// SetBucketRules fails if the bucket has another owner by now.
+	SetBucketRules(ctx context.Context, m catalog.Medium, r *atollv1.SetBucketRulesRequest) error
+}
+
+// GetBucketRules implements api.S3.
+func (b *Backend) GetBucketRules(ctx context.Context, r *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
+	rec, err := b.findOwnBucket(ctx, r.Name)
+	if err != nil {
+		return nil, err
+	}
+	return b.opts.Buckets.BucketRules(ctx, rec)
+}
+
+// SetBucketRules implements api.S3. It refuses a mirror's follower, whose rules the next transfer would replace.
+func (b *Backend) SetBucketRules(ctx context.Context, r *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
+	rec, err := b.findOwnBucket(ctx, r.Name)
+	if err := cmp.Or(err, mediaset.RefuseReceiving(rec)); err != nil {
+		return nil, err
+	}
+	return &atollv1.SetBucketRulesResponse{}, b.opts.Buckets.SetBucketRules(ctx, rec, r)
+}
+
+// findOwnBucket checks the owner again, because the name may have passed to another user since the call was authorized.
+func (b *Backend) findOwnBucket(ctx context.Context, name string) (catalog.Medium, error) {
+	rec, err := naming.Find(ctx, b.cat, name)
+	if who := auth.Caller(ctx); err == nil && !who.Anonymous() { // Calls within the process have no caller.
+		err = who.Check(auth.Manage, "bucket", rec.Name, rec.Owner)
+	}
+	return rec, err
+}
