@@ -152,14 +152,14 @@ func consoleFileHistory(b *browser) {
 	b.wantFile(name+":/docs/notes.txt", "milk\neggs\nflour\n")
 	b.wantFile(name+"@4:/docs/notes.txt", "milk\nbutter\nflour\n") // Each restore has saved a version first.
 	b.wantFile(name+"@last:/docs/lost.txt", "")
-	b.see("The replaced files stay in " + name + "@4")
+	b.see("The state before is saved as " + name + "@4")
 	b.fill("Compare", "")
 	b.see("Upload…")
 
 	b.open("#files/" + name + "@monday:/docs")
 	b.click("Select notes.txt", "Select lost.txt", "Restore…")
 	b.submit("Restore")
-	b.see("Restored 2 items", "The replaced files stay in "+name+"@5")
+	b.see("Restored 2 items", "The state before is saved as "+name+"@5")
 	b.putFile(name+":/docs/lost.txt", "unwanted")
 	b.clickNear("lost.txt", "Restore…")
 	b.click("Discard the replaced files: save no version")

@@ -42,7 +42,7 @@ func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
 					return err
 				}
 				saved[medium] = true
-				a.Hint("the replaced files stay in %s@%s", medium, versionName(v))
+				a.Hint("the state before the restore is saved as %s@%s", medium, versionName(v))
 			}
 			if err := files.At(c.Do, s.name).CopyTo(ctx, s.path, files.At(c.Do, medium), s.path); err != nil {
 				return err

@@ -144,6 +144,6 @@ export async function restoreEntries(place, version, entries) {
     },
   })
   if (restored.length === 0) return
-  toast(`Restored ${subject(restored)} from ${source}.${saved && ` The replaced files stay in ${saved}.`}`,
+  toast(`Restored ${subject(restored)} from ${source}.${saved && ` The state before is saved as ${saved}.`}`,
     restored.length === 1 ? fileCommand(['fs', 'restore', saved ? '' : '--discard'], [source, join(path, restored[0].path)]) : undefined)
 }
