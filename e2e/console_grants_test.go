@@ -49,4 +49,10 @@ func consoleViewer(b *browser) {
 	b.seeNo("Add a machine…")
 	b.open("#events")
 	b.seeIn("table", "create user")
+	lookAtAllPages(b, "viewer")
+	b.wantControls("#page", "Change password…")
+	b.open("#nodes")
+	b.wantControls("#page")
+	b.open("#fs")
+	b.see("A viewer sees only")
 }

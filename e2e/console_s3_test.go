@@ -83,45 +83,59 @@ func consoleS3(b *browser) {
 	b.click("Close")
 }
 
-// The file browser shows the versions of an object, with their locks.
+// The file browser shows the versions of an object with their locks, and offers no change that only S3 can make.
 func consoleObjectVersions(b *browser) {
-	var key struct {
-		Key    struct{ ID string }
-		Secret string
+	c := b.newBucketClient("versioned")
+	c.send("PUT", "", "", "X-Amz-Bucket-Object-Lock-Enabled", "true")
+	put := func(key string, header ...string) string {
+		return key + "?versionId=" + c.send("PUT", key, "text", header...).version
 	}
-	b.call("S3Service/CreateAccessKey", params{}, &key)
-	send := func(method, target string, header ...string) string {
-		b.t.Helper()
-		r, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+b.s.s3Addr()+"/versioned"+target, nil)
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		r.Close = true
-		for pair := range slices.Chunk(append(header, "X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD"), 2) {
-			r.Header.Set(pair[0], pair[1])
-		}
-		got, err := http.DefaultClient.Do(signer.SignV4(*r, key.Key.ID, key.Secret, "", "us-east-1"))
-		if err != nil || got.Body.Close() != nil || got.StatusCode >= 300 {
-			b.t.Fatalf("%s %s: %v, %v", method, target, got, err)
-		}
-		return got.Header.Get("X-Amz-Version-Id")
+	remove := func(key string) string { return key + "?versionId=" + c.send("DELETE", key, "").version }
+	versions := []string{
+		put("/k", "X-Amz-Object-Lock-Mode", "GOVERNANCE", "X-Amz-Object-Lock-Retain-Until-Date", "2100-01-01T00:00:00Z"),
+		remove("/k"), put("/k"), put("/dir/gone"), remove("/dir/gone"),
 	}
-	send("PUT", "", "X-Amz-Bucket-Object-Lock-Enabled", "true")
-	ids := []string{
-		send("PUT", "/k", "X-Amz-Object-Lock-Mode", "GOVERNANCE", "X-Amz-Object-Lock-Retain-Until-Date", "2100-01-01T00:00:00Z"),
-		send("DELETE", "/k"), send("PUT", "/k"),
-	}
+	idOf := func(i int) string { return versions[i][strings.Index(versions[i], "=")+1:] }
+	b.putFile("versioned:/plain", "text")
+	b.call("VersionService/CreateVersion", params{"media": []string{"versioned"}, "name": "v"}, nil)
+
 	b.open("#files/versioned:/")
+	b.wantControls("#page tbody", "Actions for k", "Actions for plain", "Select plain")
+	b.wantMenu("k", "Download", "Versions and lock…")
+	b.look("object-files")
 	b.click("Actions for k", "Versions and lock…")
-	b.seeIn("dialog", append(ids, "governance until", "delete marker")...)
+	b.seeIn("dialog", idOf(2)+" latest", idOf(1)+" delete marker", idOf(0)+" locked", "governance until")
 	b.look("object-versions")
-	b.click("Close")
+	b.click("Close", "Deleted objects")
+	b.seeIn(".table", "dir/gone", "1 deleted object")
+	b.look("object-deleted")
+	b.click("Versions and lock…")
+	b.seeIn("dialog", idOf(4)+" latest delete marker", idOf(3))
+	b.open("#files/versioned@v:/")
+	b.wantControls("#page tbody", "Actions for k", "Actions for plain", "Restore…", "Select plain")
+
+	c.send("PUT", "?object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"+
+		"<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+	b.open("#medium/versioned")
+	b.see("Versioning enabled", "30 days in governance mode")
+	b.seeIn("h1", "Object Lock")
+	b.seeNo("Restore…")
+	b.wantMenu("versioned", "Rename…", "Change owner…")
+	b.look("object-lock")
+	b.open("#nodes")
+	b.see("Media hold locks")
+	b.seeNo("Add a disk…", "Add a machine…")
+	b.open("#remotes")
+	b.see("Media hold locks")
+	b.seeNo("Add remote…")
+
 	b.open("#fs")
-	for _, id := range ids {
-		send("DELETE", "/k?versionId="+id, "X-Amz-Bypass-Governance-Retention", "true")
+	c.send("DELETE", "/plain?versionId=null", "")
+	for _, version := range versions {
+		c.send("DELETE", version, "", "X-Amz-Bypass-Governance-Retention", "true")
 	}
-	send("DELETE", "")
-	b.call("S3Service/RevokeAccessKey", params{"id": key.Key.ID}, nil)
+	c.send("DELETE", "", "")
+	b.call("S3Service/RevokeAccessKey", params{"id": c.id}, nil)
 }
 
 // s3Addr returns the address that the server was told to serve S3 at.

@@ -206,6 +206,8 @@ func consoleEvents(b *browser) {
 func consoleAlgorithms(b *browser) {
 	const diff = `m.diffLines([...%q], [...%q]).map(line => line.mark.trim() + line.text).join(' ')`
 	const lanes = `m.layOut(%q.split(' ').map(([id, parent]) => ({id, parent}))).rows.map(r => r.lane + '>' + (r.parentLane ?? '')).join(' ')`
+	const fold = `m.foldDense(Array.from({length: %d}, (_, i) => ({number: i + 1, parent: i, time: new Date(i * %d * 60000).toISOString(), properties: {schedule: 'every'}})).reverse(),
+		v => v.number === %d).map(v => v.folded ? v.number + '+' + v.folded : v.number).join(' ')`
 	const address = `Object.values(m.parseAddress(%q)).join('|')`
 	for _, test := range []struct{ module, expression, want string }{
 		{"files/compare", fmt.Sprintf(diff, "abcde", "axcye"), "a -b +x c -d +y e"},
@@ -221,6 +223,10 @@ func consoleAlgorithms(b *browser) {
 		{"files/paths", fmt.Sprintf(address, `a:/x\..\y`), "a|x%5C..%5Cy"},
 		{"files/paths", `m.showPath('a%5CxE9%5Cb')`, `a\x5CxE9\b`},
 		{"files/paths", fmt.Sprintf(address, "photos"), "photos|"},
+		{"medium/fold", fmt.Sprintf(fold, 32, 1, 0), "32 31+30 1"},
+		{"medium/fold", fmt.Sprintf(fold, 33, 1, 2), "33 32+29 3 2 1"}, // A clone grows from version 2.
+		{"medium/fold", fmt.Sprintf(fold, 3, 1, 0), "3 2 1"},
+		{"medium/fold", fmt.Sprintf(fold, 32, 60, 0) + ".includes('+').toString()", "false"},
 		{"files/paths", `m.showPath('%C3%A9%E9%0A%E2%80%AE%E4%B8%AD')`, `é\xE9\x0A\xE2\x80\xAE中`},
 		{"../lib/format", `m.atoll('volume create', ['-rf', '1G'], '--user', 'ann')`, "atoll volume create --user ann -- -rf 1G"},
 		{"../lib/format", `m.atoll('rm', ['a b'], '--now')`, "atoll rm 'a b' --now"},

@@ -52,6 +52,8 @@ func TestConsole(t *testing.T) {
 	b.run("mirrors", consoleMirrors)
 	b.run("remotes", consoleRemotes)
 	b.runAs(plainUser, "grants", consoleGrants)
+	b.runAs(plainUser, "bucket-rules", consoleBucketRules)
+	b.runAs(plainUser, "roles", consoleRoles)
 	b.run("viewer", consoleViewer)
 	b.run("busy", func(b *browser) { lookAtAllPages(b, "busy") })
 	b.run("degraded", consoleDegraded) // last: it leaves the browser at another server

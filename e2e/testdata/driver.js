@@ -56,6 +56,12 @@
       const wrong = texts.filter(text => shown.includes(text) !== wanted)
       return wrong.length === 0 ? '' : `${selector} ${wanted ? 'lacks' : 'still has'} ${JSON.stringify(wrong)} in "${shown.slice(0, 300)}"`
     },
+    controls(selector, wanted) {
+      const root = document.querySelector(selector)
+      if (!root) return `no ${selector}`
+      const offered = usable(root, 'button, input[type=checkbox]').filter(element => !element.matches('.cmd *, th button')).map(element => labels(element)[0])
+      return String(offered.sort()) === String(wanted.sort()) ? '' : `${selector} offers ${JSON.stringify(offered)}`
+    },
     click: label => press(usable(foreground(), controls).find(element => labels(element).includes(label)), label),
     clickNear: (text, label) => foreground() === document.body ? press(controlNear(text, label), label) : 'a dialog is open',
     fill(label, value) {

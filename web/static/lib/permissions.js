@@ -8,7 +8,7 @@ export const mediumCalls = /** @type {const} */ ([
   'SetRedundancy', 'SetSchedule', 'UpdateVersion',
 ])
 
-/** @typedef {typeof mediumCalls[number] | 'AddDisk' | 'AddRemote' | 'CreateToken'} Call */
+/** @typedef {typeof mediumCalls[number] | 'AddDisk' | 'AddRemote' | 'CreateToken' | 'Inject'} Call */
 
 /**
  * @typedef {object} Permissions

@@ -4,6 +4,7 @@ import { ask } from '../lib/dialog.js'
 import { add, h, update } from '../lib/dom.js'
 import { atoll, bytes, duration, seconds } from '../lib/format.js'
 import { mediumLink } from '../lib/links.js'
+import { fetchPermissions } from '../lib/permissions.js'
 import { poller } from '../lib/poll.js'
 import { healthTones, problemList } from '../lib/problems.js'
 import { toast } from '../lib/toast.js'
@@ -93,10 +94,11 @@ function statePill({ problem, error, pendingBytes, copied }) {
 
 /**
  * @param {Mirror} mirror
+ * @param {string | undefined} lockedBucket one of its media that has Object Lock
  * @param {() => Promise<void>} refresh
  * @returns {HTMLElement}
  */
-function mirrorCard(mirror, refresh) {
+function mirrorCard(mirror, lockedBucket, refresh) {
   const { name, role, problem, error, hint } = mirror
   /** @type {(label: string, run: (mirror: Mirror) => Promise<unknown>) => HTMLElement} */
   const action = (label, run) => button(label, () => run(mirror).finally(refresh))
@@ -106,7 +108,7 @@ function mirrorCard(mirror, refresh) {
     cardHead(name,
       role === 'follower' && (problem?.code === 'mirror-diverged' ? action('Resync…', resync) : action('Sync now', sync)),
       ['follower', 'promoting'].includes(role) && action('Promote…', promote),
-      ['source', 'demoting'].includes(role) && action('Demote…', demote)),
+      ['source', 'demoting'].includes(role) && !lockedBucket && action('Demote…', demote)),
     facts([
       ['State', statePill(mirror)],
       ['This cluster', roleNames[role] ?? role],
@@ -115,6 +117,7 @@ function mirrorCard(mirror, refresh) {
       ['Every', duration(seconds(mirror.interval))],
       ['Media', mirror.media.flatMap((medium, i) => [i > 0 && ', ', h('a', { href: mediumLink(medium) }, medium)])],
     ]),
+    lockedBucket && h('p', { class: 'soft' }, `It cannot be demoted, because ${lockedBucket} has Object Lock.`),
     problemList(problems))
 }
 
@@ -130,10 +133,20 @@ function emptyCard() {
 export async function mirrorsPage({ root, signal }) {
   const cards = h('div', { class: 'cards' })
   add(root, pageHead('Mirrors'), cards)
+  /** @type {Map<string, string | undefined>} by a mirror's name and role, so that its media are not looked up on each refresh */
+  const lockedBuckets = new Map()
+  const lockedBucketOf = async (/** @type {Mirror} */ { name, role, media }) => {
+    const key = `${role} ${name}`
+    if (role !== 'follower' && !lockedBuckets.has(key)) {
+      lockedBuckets.set(key, [...await fetchPermissions(media, [], signal)].find(([, permissions]) => permissions.objectLock)?.[0])
+    }
+    return lockedBuckets.get(key)
+  }
   const { start, refresh } = poller(2, signal, async () => {
     /** @type {{mirrors?: Mirror[]}} */
     const { mirrors = [] } = await call('MirrorService/ListMirrors', {}, signal)
-    update(cards, mirrors.length > 0 ? mirrors.map(mirror => mirrorCard(mirror, refresh)) : emptyCard())
+    const locked = await Promise.all(mirrors.map(lockedBucketOf))
+    update(cards, mirrors.length > 0 ? mirrors.map((mirror, i) => mirrorCard(mirror, locked[i], refresh)) : emptyCard())
   })
   await start()
 }

@@ -111,9 +111,9 @@ export const rename = ({ name }) => ask({
 
 /** @type {Dialog} */
 export const changeOwner = async ({ name, owner = 'root' }) => {
-  /** @type {{users?: Array<{name: string}>}} */
+  /** @type {{users?: Array<{name: string, viewer?: boolean}>}} */
   const { users = [] } = await call('UserService/ListUsers')
-  const names = [...new Set([owner, ...users.map(user => user.name)])]
+  const names = [...new Set([owner, ...users.filter(user => !user.viewer).map(user => user.name)])]
   return ask({
     title: `Owner of ${name}`,
     note: 'The former owner loses access, and so do those with a grant.',

@@ -99,13 +99,14 @@ export async function nodesPage({ root, signal }) {
   /** @type {StorageNode[]} */
   let all = []
   let refresh = async () => {}
+  let faultsAllowed = true
   const answering = () => status.processes?.find(server => server.answering)
   const repair = card()
   const map = h('div', { class: 'hosts' })
 
   // A menu outlasts redraws that change nothing visible, so it looks its node up when it opens.
   const actions = (/** @type {number} */ id) => isAdmin() && menu(`node ${id}`, () =>
-    all.filter(node => node.id === id).flatMap(node => nodeActions(node, all, !!status.demo, refresh)))
+    all.filter(node => node.id === id).flatMap(node => nodeActions(node, all, !!status.demo && faultsAllowed, refresh)))
 
   const inMaintenance = (/** @type {string} */ host) => !!status.problems?.some(({ code, object }) => code === 'host-maintenance' && object === host)
   const hostControls = (/** @type {string} */ host) =>
@@ -128,8 +129,9 @@ export async function nodesPage({ root, signal }) {
   const buttons = h('div', { class: 'row' })
   add(root, pageHead('Nodes', buttons), repair, map)
   if (!isAdmin() || lastStatus()?.stale) return
-  const cluster = await fetchClusterPermissions(['AddDisk', 'CreateToken'], signal).catch(() => undefined) // The map is of use without a quorum.
+  const cluster = await fetchClusterPermissions(['AddDisk', 'CreateToken', 'Inject'], signal).catch(() => undefined) // The map is of use without a quorum.
   if (!cluster) return
+  faultsAllowed = may(cluster, 'Inject')
   const demo = !!lastStatus()?.demo
   add(buttons,
     (demo || may(cluster, 'AddDisk')) && answering()?.roles?.includes('node') &&
