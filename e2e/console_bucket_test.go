@@ -153,7 +153,7 @@ func consoleBucketRules(b *browser) {
 	b.submit("Remove")
 	b.step("see", "h1", []string{"public"}, false)
 	anyone.wantGet("/public/a", 403)
-	for _, gone := range []string{"tag k=v", "tmp/"} {
+	for _, gone := range []string{"tag k=v", "“tmp/”"} {
 		b.click("Actions for expiry rule 1", "Remove…")
 		b.submit("Remove")
 		b.seeNo(gone)

@@ -106,7 +106,7 @@ func consoleRoles(b *browser) {
 		b.wantControls("#page", "New file system…")
 		b.open("#medium/press-disk")
 		b.step("see", ".cmd", []string{"--read-only"}, !writes)
-		b.wantControls("#page")
+		b.wantControls("#page", "Refresh")
 		b.look("roles-" + role.name + "-volume")
 		b.open("#medium/press-db")
 		b.wantMenu("press-db@v", "Browse keys")

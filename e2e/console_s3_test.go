@@ -130,6 +130,7 @@ func consoleObjectVersions(b *browser) {
 	b.seeNo("Add remote…")
 
 	b.open("#fs")
+	b.call("VersionService/DeleteVersion", params{"name": "versioned@v"}, nil)
 	c.send("DELETE", "/plain?versionId=null", "")
 	for _, version := range versions {
 		c.send("DELETE", version, "", "X-Amz-Bypass-Governance-Retention", "true")

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // trial is a call with valid arguments. Its kind is that of the media that it takes, or "" for all.
@@ -89,6 +90,7 @@ func trialsOn(ctx context.Context, c *api.Client, name, spare string) []trial {
 
 // A call succeeds if and only if GetPermissions lists it, for each role and each state of a medium.
 func TestPermissionsPredictCalls(t *testing.T) {
+	tiertest.Standard(t)
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) {
 		east, west, ctx, ok := startCluster(t), startCluster(t), t.Context(), clienttest.Succeeds(t)

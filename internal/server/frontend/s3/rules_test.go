@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -13,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // login returns a user's client at the gateway.
@@ -37,6 +39,7 @@ func corsOf(origin, method string) string {
 
 // The API accepts and refuses the documents that S3 does, in the same words, and loses no concurrent change.
 func TestBucketRulesThroughTheAPI(t *testing.T) {
+	tiertest.Standard(t)
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) {
 		c, ctx := startCluster(t), t.Context()
@@ -96,7 +99,9 @@ func TestBucketRulesThroughTheAPI(t *testing.T) {
 	})
 }
 
+// GetPermissions answers by the caller's rights, and asking leaves no event.
 func TestPermissions(t *testing.T) {
+	tiertest.Standard(t)
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) {
 		c, ctx, ok := startCluster(t), t.Context(), clienttest.Succeeds(t)
@@ -108,6 +113,7 @@ func TestPermissions(t *testing.T) {
 		}
 		ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "csi", Password: "p", Directory: "pvc"}))
 		ok(c.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "pvc/disk", SizeBytes: 1 << 20, Owner: "csi"}))
+		begin := time.Now() // The gateway's joining has left events before.
 		request := &atollv1.GetPermissionsRequest{
 			Names: []string{"site", "vault", "pvc/disk", "missing", "no//name"},
 			Calls: strings.Fields("ChangeOwner CloneVersion CreateVersion ListVersions MoveToTrash RestoreVersion SetBucketRules SetGrant SetLimits"),
@@ -148,7 +154,7 @@ func TestPermissions(t *testing.T) {
 			noError(t, err)
 			return slices.ContainsFunc(events, func(e catalog.Event) bool { return e.Object == "vault" && strings.HasPrefix(e.Text, "grant") })
 		})
-		if i := slices.IndexFunc(events, func(e catalog.Event) bool { return e.Kind == "security" }); i >= 0 {
+		if i := slices.IndexFunc(events, func(e catalog.Event) bool { return e.Kind == "security" && e.Time.After(begin) }); i >= 0 {
 			t.Errorf("asking has left the event %q", events[i].Text)
 		}
 	})

@@ -62,6 +62,6 @@ export async function showObjectVersions(source, path) {
     title: `Versions of ${showPath(path)}`,
     note: `${more ? 'Only the newest are shown. ' : ''}An S3 client reads, locks and deletes them by their IDs.` +
       (versions[0]?.marker ? ' Deleting the marker brings the object back.' : ''),
-    body: h('ul', { class: 'object-versions', tabindex: 0 }, versions.map(item)),
+    body: h('ul', { class: 'object-versions' }, versions.map(item)),
   })
 }

@@ -51,7 +51,7 @@ function health(status, refresh) {
         link('#volumes', plural(volumes, 'volume')), ', ', link('#fs', plural(fileSystems, 'file system')), ', ', link('#db', plural(databases, 'database')),
       ]],
       ['Locks', seesCluster() && !!status.lockedMedia && `in ${plural(status.lockedMedia, 'medium', 'media')}` +
-        (status.lockedBytes ? `, which hold up to ${bytes(status.lockedBytes)}` : '')],
+        (status.lockedBytes ? `, with up to ${bytes(status.lockedBytes)}` : '')],
       ['Remotes', status.remotes?.map(({ name, media = 0, oldest }) => h('div', {},
         isAdmin() ? link('#remotes', name) : name, `: ${plural(media, 'medium', 'media')}`, oldest?.time && [', oldest copy ', when(oldest.time)]))],
     ]),
