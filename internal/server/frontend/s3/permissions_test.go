@@ -9,7 +9,6 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -89,61 +88,60 @@ func trialsOn(ctx context.Context, c *api.Client, name, spare string) []trial {
 }
 
 // A call succeeds if and only if GetPermissions lists it, for each role and each state of a medium.
+// It runs in real time, because a mirror reaches its source over a real socket.
 func TestPermissionsPredictCalls(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
-	virtualtest.Run(t, func(t *testing.T) {
-		east, west, ctx, ok := startCluster(t), startCluster(t), t.Context(), clienttest.Succeeds(t)
-		kinds := map[string]string{"plain": "fs", "vault": "fs", "mirrored": "fs", "disk": "volume", "mirrored-disk": "volume"}
-		for name, kind := range kinds {
-			switch {
-			case kind == "volume":
-				ok(east.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: "alice"}))
-			case name == "vault":
-				east.lockedBucket(t, name)
-			default:
-				east.bucket(t, name)
-			}
-			for _, version := range []string{"kept", "read", "write", "alice", "root"} {
-				ok(east.root.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}, Name: version}))
-			}
+	east, west, ctx, ok := startCluster(t), startCluster(t), t.Context(), clienttest.Succeeds(t)
+	kinds := map[string]string{"plain": "fs", "vault": "fs", "mirrored": "fs", "disk": "volume", "mirrored-disk": "volume"}
+	for name, kind := range kinds {
+		switch {
+		case kind == "volume":
+			ok(east.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: "alice"}))
+		case name == "vault":
+			east.lockedBucket(t, name)
+		default:
+			east.bucket(t, name)
 		}
-		followers := []string{"mirrored", "mirrored-disk"}
-		ok(west.root.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{
-			Name: "east", Address: "atoll://" + east.primary.APIAddr(), CredentialsFile: filepath.Join(filepath.Dir(east.primary.Socket()), "credential"),
-		}}))
-		ok(west.root.Mirrors.CreateMirror(ctx, &atollv1.CreateMirrorRequest{Name: "shop", Remote: "east", Media: followers}))
-		ok(west.root.Mirrors.SyncMirror(ctx, &atollv1.SyncMirrorRequest{Name: "shop"}))
+		for _, version := range []string{"kept", "read", "write", "alice", "root"} {
+			ok(east.root.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}, Name: version}))
+		}
+	}
+	followers := []string{"mirrored", "mirrored-disk"}
+	ok(west.root.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{
+		Name: "east", Address: "atoll://" + east.primary.APIAddr(), CredentialsFile: filepath.Join(filepath.Dir(east.primary.Socket()), "credential"),
+	}}))
+	ok(west.root.Mirrors.CreateMirror(ctx, &atollv1.CreateMirrorRequest{Name: "shop", Remote: "east", Media: followers}))
+	ok(west.root.Mirrors.SyncMirror(ctx, &atollv1.SyncMirrorRequest{Name: "shop"}))
 
-		check := func(side string, c *cluster, names ...string) {
+	check := func(side string, c *cluster, names ...string) {
+		for _, name := range names {
+			ok(c.root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: name, Owner: "alice"}))
+		}
+		clients := map[string]*api.Client{"alice": c.login(t, "alice", "a"), "root": c.root}
+		for _, user := range []string{"read", "write"} {
+			ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: "p"}))
 			for _, name := range names {
-				ok(c.root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: name, Owner: "alice"}))
+				ok(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: name, User: user, Access: user}))
 			}
-			clients := map[string]*api.Client{"alice": c.login(t, "alice", "a"), "root": c.root}
-			for _, user := range []string{"read", "write"} {
-				ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: "p"}))
-				for _, name := range names {
-					ok(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: name, User: user, Access: user}))
-				}
-				clients[user] = c.login(t, user, "p")
-			}
-			for _, name := range names {
-				for _, user := range []string{"read", "write", "alice", "root"} {
-					for _, trial := range trialsOn(ctx, clients[user], name, user) {
-						if trial.kind != "" && trial.kind != kinds[name] {
-							continue
-						}
-						answer, err := clients[user].Insight.GetPermissions(ctx, &atollv1.GetPermissionsRequest{Names: []string{name}, Calls: []string{trial.call}})
-						noError(t, err)
-						listed := slices.ContainsFunc(answer.Media, func(p *atollv1.Permissions) bool { return slices.Contains(p.Calls, trial.call) })
-						if err := trial.make(); listed != (err == nil) {
-							t.Errorf("%s of %s in the %s by %s: listed is %v, but the call returns %v", trial.call, name, side, user, listed, err)
-						}
+			clients[user] = c.login(t, user, "p")
+		}
+		for _, name := range names {
+			for _, user := range []string{"read", "write", "alice", "root"} {
+				for _, trial := range trialsOn(ctx, clients[user], name, user) {
+					if trial.kind != "" && trial.kind != kinds[name] {
+						continue
+					}
+					answer, err := clients[user].Insight.GetPermissions(ctx, &atollv1.GetPermissionsRequest{Names: []string{name}, Calls: []string{trial.call}})
+					noError(t, err)
+					listed := slices.ContainsFunc(answer.Media, func(p *atollv1.Permissions) bool { return slices.Contains(p.Calls, trial.call) })
+					if err := trial.make(); listed != (err == nil) {
+						t.Errorf("%s of %s in the %s by %s: listed is %v, but the call returns %v", trial.call, name, side, user, listed, err)
 					}
 				}
 			}
 		}
-		check("west", west, followers...)
-		check("east", east, append(followers, "plain", "vault", "disk")...)
-	})
+	}
+	check("west", west, followers...)
+	check("east", east, append(followers, "plain", "vault", "disk")...)
 }
