@@ -33,6 +33,7 @@ from_npm() {
 [ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
 if [ $# -eq 0 ]; then
   want+=(rclone restic haproxy openssl)
+  want+=(glewlwyd dbconfig-no-thanks) # an OpenID Connect provider
   want+=(perl libperl-critic-perl lvm2) # for the Proxmox plugin
   command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
   command -v helm >/dev/null || from_conda helm 4 kubernetes-helm || echo "cannot install Helm; the test of the chart will say so" >&2
@@ -71,6 +72,7 @@ for p in "${left[@]}"; do
   nfs-ganesha) mask "$p" nfs-ganesha.service nfs-ganesha-lock.service && mask rpcbind rpcbind.service rpcbind.socket ;;
   samba) mask "$p" smbd.service nmbd.service samba-ad-dc.service ;;
   samba-testsuite) mask winbind winbind.service ;;
+  glewlwyd) mask "$p" glewlwyd.service && debconf-set-selections <<<'glewlwyd glewlwyd/config_type select No configuration' ;;
   tgt) mask "$p" tgt.service ;;
   esac
 done

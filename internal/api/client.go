@@ -37,6 +37,7 @@ type Client struct {
 	Trash    atollv1connect.TrashServiceClient
 	Mirrors  atollv1connect.MirrorServiceClient
 	Users    atollv1connect.UserServiceClient
+	SignOn   atollv1connect.SignOnServiceClient
 	Tasks    atollv1connect.TaskServiceClient
 	Remotes  atollv1connect.RemoteServiceClient
 	Mounts   atollv1connect.MountServiceClient
@@ -121,6 +122,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 		Trash:    atollv1connect.NewTrashServiceClient(hc, base, opts...),
 		Mirrors:  newMirrorClient(hc, base, clientInterceptor{cred, c}),
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
+		SignOn:   atollv1connect.NewSignOnServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
 		Remotes:  atollv1connect.NewRemoteServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),

@@ -93,6 +93,8 @@ type Options struct {
 	Mounts  []Mount      // what else is served under the same addresses
 	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
 
+	// SignOn, if set, lets users sign in at an identity provider.
+	SignOn SignOn
 	// TLS says that the handler for TCP is served over TLS.
 	TLS bool
 	// Cluster is the cluster's ID, by which clients recognize its servers.
@@ -142,6 +144,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	if o.Console != nil {
 		public.Handle("POST "+loginPath, refusePages(http.HandlerFunc(in.serveLogin), true))
 		public.Handle("POST "+logoutPath, refusePages(http.HandlerFunc(in.serveLogout), true))
+		serveSignIn(public, o, in)
 		public.Handle("GET /{$}", o.Console)
 		public.Handle("GET /web/", o.Console)
 	}
@@ -230,6 +233,9 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewInsightServiceHandler(b, opts...))
 	mux.Handle(atollv1connect.NewEncryptionServiceHandler(b, opts...))
 	mux.Handle(atollv1connect.NewS3ServiceHandler(b, opts...))
+	if o.SignOn != nil {
+		mux.Handle(atollv1connect.NewSignOnServiceHandler(o.SignOn, opts...))
+	}
 	if o.Demo != nil {
 		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
 	}

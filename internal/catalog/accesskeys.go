@@ -72,9 +72,9 @@ type AccessKey struct {
 // Expired reports whether the key's time has passed.
 func (k *AccessKey) Expired(now time.Time) bool { return !k.Expires.IsZero() && !now.Before(k.Expires) }
 
-// BelongsTo reports whether the key was made for this very user.
+// BelongsTo reports whether the key was made for this very user, and that user is not suspended.
 func (k *AccessKey) BelongsTo(u User) bool {
-	return k.User == u.Name && (u.Name == Root || k.UserCreated.Equal(u.Created))
+	return k.User == u.Name && (u.Name == Root || k.UserCreated.Equal(u.Created)) && !u.Suspended()
 }
 
 // binding takes the place of a medium's ID in the wrapped key, and so ties that to this record.
@@ -186,7 +186,7 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 	return err
 }
 
-// WrapAccessKeys wraps every access key with the cluster's present key, if it has one.
+// WrapAccessKeys wraps every access key and the client secret with the cluster's present key, if it has one.
 func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error {
 	for range maxRaces {
 		e, err := c.Encryption(ctx)
@@ -201,6 +201,9 @@ func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error
 			if err = c.putAccessKey(ctx, keys[i], ring); err != nil {
 				err = fmt.Errorf("wrap access key %s: %w", keys[i].ID, err)
 			}
+		}
+		if err == nil {
+			err = c.wrapClientSecret(ctx, ring, e.Key)
 		}
 		if !errors.Is(err, atoll.ErrConflict) {
 			return err

@@ -29,7 +29,7 @@ import (
 //
 // Keys are those of the catalog without "/atoll/1/", with the revision of their last
 // change, all as they were at one revision. Left out is what ends with the lease of a
-// process, and join tokens. Who has the key of the authority can admit servers.
+// process, join tokens and the client secret. Who has the key of the authority can admit servers.
 // Automatic backups have neither "ca" nor "caKey".
 const (
 	backupMagic   = 0x424d5441 // "ATMB"
@@ -102,7 +102,7 @@ func BackupOf(kvs []KeyValue, rev int64) (*Backup, error) {
 func backupKeys(kvs []KeyValue) (keys []BackupKey) {
 	for _, kv := range kvs {
 		name, ours := strings.CutPrefix(kv.Key, root)
-		if ours && kv.Lease == 0 && !strings.HasPrefix(kv.Key, tokenPrefix) && kv.Key != keyRestored {
+		if ours && kv.Lease == 0 && !strings.HasPrefix(kv.Key, tokenPrefix) && kv.Key != keyRestored && kv.Key != keyClientSecret {
 			keys = append(keys, BackupKey{name, kv.Mod, kv.Value})
 		}
 	}

@@ -25,7 +25,7 @@ import (
 //	/atoll/1/state/authorities          Authorities: whose certificates are taken
 //	/atoll/1/state/encryption           Encryption: the id of the cluster's key
 //	/atoll/1/state/maintenance          Maintenance: until when, for each host
-//	/atoll/1/state/overrides            Overrides of the servers' settings, and the Webhook
+//	/atoll/1/state/overrides            Overrides of the servers' settings, the Webhook and the Provider
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
@@ -64,6 +64,8 @@ import (
 //	/atoll/1/media/port/<8>             RedisPort: the database name that a TCP port serves
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
+//	/atoll/1/signon/secret              the identity provider's client secret
+//	/atoll/1/signon/check/<name>        SignOnCheck of a user
 //	/atoll/1/s3key/<id>                 AccessKey of an S3 client
 //	/atoll/1/token/<id>                 a join token that was not used yet
 //	/atoll/1/event/<16><16>             Event: its time, and digits drawn for it

@@ -72,6 +72,7 @@ const (
 
 	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
 	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.
+	LevelSignOn         = 8 // Users can sign in at an identity provider; older servers would ignore their suspension.
 )
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and

@@ -21,6 +21,8 @@ type Overrides struct {
 	MaxLock time.Duration `json:"maxLock,omitempty"` // It caps the length of new locks. See State.CheckLockLength.
 
 	Webhook Webhook `json:"webhook,omitzero"`
+
+	Provider *Provider `json:"provider,omitempty"` // It is nil until single sign-on is first set up.
 }
 
 // ChangeOverrides calls change with the current record, perhaps several times, and stores the result

@@ -26,10 +26,12 @@ type User struct {
 
 	// Directory, if set, is the only one in which the user may create anything.
 	Directory string `json:"directory,omitempty"`
-	// Viewer limits the user to looking at the cluster. It never changes.
+	// Viewer limits the user to looking at the cluster. For a local user it never changes.
 	Viewer bool `json:"viewer,omitempty"`
 	// Grants are those that the user has got, so they end with this record.
 	Grants []Grant `json:"grants,omitempty"`
+	// SignOn is set for a user who signs in at the identity provider, which then decides Admin and Viewer.
+	SignOn *SignOn `json:"signOn,omitempty"`
 }
 
 // Root is the user that is always there.

@@ -22,6 +22,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
 	o.Cluster, o.PeerGrant, o.Fencing = s.cluster.ID.String(), s.membership.PeerGrant, s.allFence
+	o.SignOn = s.signOn
 	o.TLS = listen.PolicyFor(listen.LoginBeyondLoopback, s.cfg.Listen).TLS
 	if s.opts.Faults {
 		o.Demo = b

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/cluster/signon"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/ingest"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
@@ -104,6 +105,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { mirrors.Run(bg) })
+	s.wg.Go(func() { s.signOn.Run(bg, s.jobs, s.leads) })
 	jobs := offsite.NewRunner(offsite.Options{
 		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
 		Jobs: s.jobs, Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
@@ -114,10 +116,14 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 }
 
 func (s *Server) newControl() {
+	s.signOn = signon.New(signon.Options{
+		Catalog: s.cat, Keys: s.keys, Net: s.self.Net, Note: s.events.Note,
+		CheckName: func(ctx context.Context, name string) error { return s.control.CheckNewUserName(ctx, name) },
+	})
 	s.monitor = health.New(health.Options{
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
-		Jobs: s.jobs, Data: s.cfg.Data, Replicas: s.cfg.Replicas,
+		Jobs: s.jobs, Data: s.cfg.Data, Replicas: s.cfg.Replicas, DiagnoseSignOn: s.signOn.Diagnose,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, PingRedis: s.redis.Ping, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{

@@ -32,6 +32,7 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/cluster/signon"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
@@ -120,6 +121,7 @@ type Server struct {
 	stats      *mediastats.Stats
 	router     *route.Router
 	logins     *auth.Service
+	signOn     *signon.Service
 	monitor    *health.Monitor
 	worker     *maintenance.Worker
 	control    *control

@@ -8,6 +8,7 @@ import { frame } from './shell/frame.js'
 import { handleShortcut } from './shell/keyboard.js'
 import { logIn, loginPage } from './shell/login.js'
 import { leavePage, showPage } from './shell/router.js'
+import { finishSignIn } from './shell/signon.js'
 import { applyTheme } from './shell/theme.js'
 
 const main = h('main', { id: 'page', tabindex: '-1' })
@@ -46,8 +47,20 @@ async function logOut() {
   showLogin(reason)
 }
 
+// The identity provider's answer arrives behind the "#".
+function followProvider() {
+  const answer = new URLSearchParams(location.hash.slice('#sso?'.length))
+  history.replaceState(null, '', '/')
+  finishSignIn(answer).then(page => {
+    if (!page) return show()
+    showLogin() // This ends the page that may be open.
+    fill(document.body, page)
+  }, error => showLogin(explain(error)))
+}
+
 // The URL of "atoll console" has a code behind the "#", which no server sees and no history keeps.
 function followAddress() {
+  if (location.hash.startsWith('#sso?')) return followProvider()
   const code = /^#login=(\w+)$/.exec(location.hash)?.[1]
   if (!code) return show()
   history.replaceState(null, '', '/')

@@ -63,6 +63,7 @@ type LeftOut struct {
 	RedisPorts       int `json:"redisPorts,omitempty"`
 	Grants           int `json:"grants,omitempty"`
 	Webhooks         int `json:"webhooks,omitempty"`
+	Providers        int `json:"providers,omitempty"`
 }
 
 // Notes tells the operator of a restored cluster what is missing. l may be nil.
@@ -81,6 +82,7 @@ func (l *LeftOut) Notes() (notes []string) {
 	add(l.Remotes, "other remotes", `see "atoll remote add"`)
 	add(l.Mirrors, "mirrors", `see "atoll mirror create"`)
 	add(l.NodeClasses, "classes of nodes", "label the disks before you restore media that use them")
+	add(l.Providers, "the identity provider", `"atoll sso set" sets it again`)
 	add(l.Webhooks, "the webhook", `"atoll config set webhook URL" sets it again`)
 	add(l.RedisPorts, "ports of databases", "Sentinel clients must look them up again")
 	return notes
@@ -96,6 +98,9 @@ type User struct {
 	Quota     int64     `json:"quota,omitempty"`
 	Directory string    `json:"directory,omitempty"`
 	Created   time.Time `json:"created,omitzero"`
+	// Issuer and Subject are those of a user of single sign-on.
+	Issuer  string `json:"issuer,omitempty"`
+	Subject string `json:"subject,omitempty"`
 }
 
 // Directory is the stored form of a catalog.Directory.
@@ -119,6 +124,7 @@ type SavedRule struct {
 func (c *Cluster) dropLogins() {
 	for i := range c.Users {
 		c.Users[i].Hash, c.Users[i].Admin, c.Users[i].Viewer = "", false, false
+		c.Users[i].Issuer, c.Users[i].Subject = "", ""
 	}
 	c.AccessKeys = nil
 }

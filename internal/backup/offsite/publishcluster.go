@@ -80,6 +80,10 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 				Name: u.Name, Hash: u.Hash, Strict: u.Strict, Admin: u.Admin, Viewer: u.Viewer, Quota: u.Quota, Directory: u.Directory, Created: u.Created,
 			})
 		}
+		if u.SignOn != nil { // The provider decides the role again. An older release restores a user who cannot log in.
+			saved := &c.Users[len(c.Users)-1]
+			saved.Issuer, saved.Subject, saved.Hash, saved.Admin = u.SignOn.Issuer, u.SignOn.Subject, "", false
+		}
 	}
 	for _, d := range directories {
 		c.Directories = append(c.Directories, Directory{Path: d.Path, Owner: d.Owner})
@@ -122,6 +126,9 @@ func countLeftOut(ctx context.Context, cat *catalog.Catalog) (*LeftOut, error) {
 	l := &LeftOut{Remotes: max(len(st.Remotes)-1, 0), Mirrors: len(st.Mirrors), RedisPorts: len(ports)}
 	if st.Overrides.Webhook.URL != "" {
 		l.Webhooks = 1
+	}
+	if p := st.Overrides.Provider; p != nil && p.Issuer != "" {
+		l.Providers = 1
 	}
 	for _, c := range st.Certificates {
 		if c.User != "" {

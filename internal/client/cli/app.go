@@ -62,6 +62,7 @@ can also be an S3 bucket. One binary is both server and client. Start with
 	root.AddCommand(app.mirrorCommand())
 	root.AddCommand(app.remoteCommand())
 	root.AddCommand(app.s3Command())
+	root.AddCommand(app.ssoCommand(), app.loginCommand(), app.logoutCommand())
 	root.AddCommand(app.treeCommands()...)
 	root.AddCommand(app.mediaCommands()...)
 	root.AddCommand(app.mountCommands()...)

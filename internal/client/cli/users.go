@@ -113,10 +113,11 @@ func (a *App) userList() *cobra.Command {
 						if u.QuotaBytes > 0 {
 							quota = a.Size(u.QuotaBytes)
 						}
-						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), a.Size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
+						rows = append(rows, []string{u.Name, passwordColumn(u), yesNo(u.Strict), yesNo(u.Admin), a.Size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
 					}
 					a.Table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", ">USED", ">QUOTA", "CREATED"}, rows)
 					for _, u := range r.Users {
+						a.hintSignOn(u)
 						if u.Viewer {
 							a.Hint("%s is a viewer", u.Name)
 						}

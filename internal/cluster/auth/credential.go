@@ -101,6 +101,9 @@ func (l *Service) Identify(ctx context.Context, c Credential) (Principal, error)
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		err = api.WithHint(fmt.Errorf("user %q does not exist: %w", name, atoll.ErrDenied), fmt.Sprintf("%q creates the user", "atoll user add "+name))
 	}
+	if err == nil {
+		err = suspension(u, atoll.ErrDenied)
+	}
 	if err != nil {
 		return Principal{}, err
 	}

@@ -21,6 +21,7 @@ type terms struct {
 	name    string
 	created int64 // The time distinguishes the user from a later one of the same name.
 	admin   bool
+	viewer  bool
 	hash    string // It is empty if the access does not depend on the password.
 
 	grant catalog.Grant // It is zero if the access does not depend on another user's grant.
@@ -31,7 +32,7 @@ type terms struct {
 
 func (t terms) metBy(u catalog.User) bool {
 	sameUser := u.Name == t.name && u.Created.UnixNano() == t.created
-	keepsRole := u.Admin || !t.admin
+	keepsRole := (u.Admin || !t.admin) && u.Viewer == t.viewer && !u.Suspended()
 	keepsPassword := t.hash == "" || t.hash == u.Hash
 	return sameUser && keepsRole && keepsPassword && t.grantKeptBy(u)
 }
@@ -70,7 +71,7 @@ func (all *lifetimes) of(t terms) context.Context {
 
 // termsOf returns the terms of the three contexts of api.Grant.
 func termsOf(u catalog.User) (account, login, attachments terms) {
-	account = terms{name: u.Name, created: u.Created.UnixNano(), admin: u.Admin}
+	account = terms{name: u.Name, created: u.Created.UnixNano(), admin: u.Admin, viewer: u.Viewer}
 	login = account
 	login.hash = u.Hash
 	if u.Directory != "" {

@@ -54,6 +54,9 @@ func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
 
 // Verify checks a password as u.Verify does, and caches a success.
 func (l *Service) Verify(ctx context.Context, u catalog.User, password string) error {
+	if u.SignOn != nil {
+		return l.verifyLogin(ctx, u, password)
+	}
 	mac := hmac.New(sha256.New, l.key[:])
 	mac.Write([]byte(password))
 	now := login{stored: u.Hash}

@@ -32,6 +32,9 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 // Now implements api.Rights.
 func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
 	u, err := l.cat.User(ctx, name)
+	if err == nil {
+		err = suspension(u, atoll.ErrNotExist)
+	}
 	if err != nil {
 		return api.Caller{}, "", err
 	}

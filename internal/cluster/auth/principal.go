@@ -38,8 +38,11 @@ const (
 	Read
 )
 
-// PrincipalOf returns the principal of a user's record.
+// PrincipalOf returns the principal of a user's record. That of a suspended user is anonymous.
 func PrincipalOf(u catalog.User) Principal {
+	if u.Suspended() {
+		return Principal{}
+	}
 	return Principal{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root, Viewer: u.Viewer, Grants: u.Grants}
 }
 

@@ -45,7 +45,7 @@ func (s *Monitor) Diagnose(ctx context.Context) ([]*atollv1.Finding, error) {
 	}
 	out := append(healthFindings(VisibleHealth(s.Health(), !PlainUser(ctx))), more...)
 	if !PlainUser(ctx) && !api.CallerOf(ctx).Viewer { // The probe writes to the disks.
-		out = append(out, s.probeDisks(ctx)...)
+		out = slices.Concat(out, s.probeDisks(ctx), s.opts.DiagnoseSignOn(ctx))
 	}
 	return out, nil
 }

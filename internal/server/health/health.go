@@ -70,6 +70,8 @@ type Options struct {
 	OpenGateways func() []OpenGateway
 	PingRedis    func(context.Context) error
 	Demo         bool
+
+	DiagnoseSignOn func(context.Context) []*atollv1.Finding
 }
 
 // New returns a monitor whose checks do not run yet.

@@ -140,7 +140,8 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin, Viewer: saved.Viewer,
 		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created,
 	}
-	err := cmp.Or(r.b.checkViewer(u), r.b.checkForeignUser(ctx, u))
+	err := r.b.restoreSignOn(&u, saved)
+	err = cmp.Or(err, r.b.checkViewer(u), r.b.checkForeignUser(ctx, u))
 	if err != nil {
 		return err
 	}

@@ -146,6 +146,11 @@ func allRPCs() []rpc {
 		{procedure: rpcs.UserServiceAuthenticateProcedure, locks: harmless, who: admins},
 		{procedure: rpcs.UserServiceCertifyUserProcedure, locks: harmless, who: users, rule: rule(rights.certifyUser)},
 
+		{procedure: rpcs.SignOnServiceGetIdentityProviderProcedure, locks: harmless, who: admins},
+		{procedure: rpcs.SignOnServiceSetIdentityProviderProcedure, locks: harmless, who: admins},
+		{procedure: rpcs.SignOnServiceRemoveIdentityProviderProcedure, locks: harmless, who: admins},
+		{procedure: rpcs.SignOnServiceEndLoginsProcedure, locks: harmless, who: users, viewers: true, rule: rule(rights.endLogins)},
+
 		{procedure: rpcs.MirrorServiceCreateMirrorProcedure, locks: harmless, who: admins},
 		{procedure: rpcs.MirrorServiceListMirrorsProcedure, locks: harmless, who: admins},
 		{procedure: rpcs.MirrorServiceUpdateMirrorProcedure, locks: harmless, who: admins},

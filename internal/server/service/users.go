@@ -34,7 +34,7 @@ func (b *Backend) Authenticate(ctx context.Context, r *atollv1.AuthenticateReque
 }
 
 func userMessage(u catalog.User) *atollv1.User {
-	return &atollv1.User{QuotaBytes: u.Quota, Directory: u.Directory, Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Viewer: u.Viewer, Created: timestamppb.New(u.Created)}
+	return &atollv1.User{QuotaBytes: u.Quota, Directory: u.Directory, Name: u.Name, HasPassword: u.Hash != "" && u.SignOn == nil, SignOn: signOnMessage(u), Strict: u.Strict, Admin: u.Admin, Viewer: u.Viewer, Created: timestamppb.New(u.Created)}
 }
 
 // CreateUser implements api.Users.
@@ -131,7 +131,7 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 		if r.Admin != nil {
 			u.Admin = *r.Admin
 		}
-		if err := cmp.Or(checkNotAdmin(u), b.checkViewer(u)); err != nil {
+		if err := cmp.Or(checkLocal(u), checkNotAdmin(u), b.checkViewer(u)); err != nil {
 			return nil, err
 		}
 		if u.Strict && u.Hash == "" {

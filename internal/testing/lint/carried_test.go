@@ -44,6 +44,8 @@ var recordFates = map[string]string{
 	"state/process/": transient, "state/elect/": transient, "state/remote/job/": transient, "defragment": transient, "backup/": transient,
 	"media/deleting/": transient, "alerts": transient,
 
+	"signon/secret": reported, "signon/check/": "excused: a restored user of single sign-on is suspended until the next sign-in",
+
 	"media/pin/":   "excused: a clone comes back as a full medium",
 	"media/trash/": "excused: a medium in the trash comes back as a deleted one",
 	"secret/":      "excused: it signs the keys of NBD clients, which last a day",

@@ -126,6 +126,7 @@ var layers = map[string]int{
 	"internal/cluster/listen":        8,
 	"internal/cluster/auth":          8,
 	"internal/cluster/settings":      8,
+	"internal/cluster/signon":        8,
 	"internal/cluster/member":        9,
 	"internal/primary/mediaset":      9,
 	"internal/primary/naming":        8,
@@ -196,6 +197,8 @@ var foreign = map[string][]string{
 	"github.com/lima-vm":            {"internal/formats/diskimage"},
 	"github.com/minio":              {"internal/backup/remote/objstore", "bench", "e2e/chaos"},
 	"github.com/godbus":             {"internal/client/attach"},
+	"github.com/coreos/go-oidc":     {"internal/cluster/signon"},
+	"golang.org/x/oauth2":           {"internal/cluster/signon"},
 	"filippo.io/age":                {"internal/backup/remote"},
 	"github.com/spf13/cobra":        {"internal/client/cli", "internal/client/cli/client", "internal/client/cli/rbd", "internal/client/cli/curve", "cmd/atoll"},
 }

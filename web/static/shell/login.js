@@ -3,6 +3,7 @@ import { request } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { saveSession } from '../lib/session.js'
 import { explain } from '../lib/toast.js'
+import { signOnButton } from './signon.js'
 
 /**
  * @param {{code: string} | {user: string, password: string}} credentials
@@ -29,6 +30,7 @@ export function loginPage(reason, loggedIn) {
   }
   return h('main', { id: 'login' },
     h('h1', { class: 'brand' }, h('img', { src: '/web/icon.svg', alt: '' }), 'Atoll'),
+    signOnButton(text => { problem.textContent = text }),
     h('form', { class: 'card', onsubmit },
       h('label', {}, h('span', {}, 'User'), user),
       h('label', {}, h('span', {}, 'Password'), password),

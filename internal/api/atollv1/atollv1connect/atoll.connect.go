@@ -50,6 +50,8 @@ const (
 	TrashServiceName = "atoll.v1.TrashService"
 	// UserServiceName is the fully-qualified name of the UserService service.
 	UserServiceName = "atoll.v1.UserService"
+	// SignOnServiceName is the fully-qualified name of the SignOnService service.
+	SignOnServiceName = "atoll.v1.SignOnService"
 	// TaskServiceName is the fully-qualified name of the TaskService service.
 	TaskServiceName = "atoll.v1.TaskService"
 	// RemoteServiceName is the fully-qualified name of the RemoteService service.
@@ -328,6 +330,17 @@ const (
 	UserServiceAuthenticateProcedure = "/atoll.v1.UserService/Authenticate"
 	// UserServiceCertifyUserProcedure is the fully-qualified name of the UserService's CertifyUser RPC.
 	UserServiceCertifyUserProcedure = "/atoll.v1.UserService/CertifyUser"
+	// SignOnServiceGetIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// GetIdentityProvider RPC.
+	SignOnServiceGetIdentityProviderProcedure = "/atoll.v1.SignOnService/GetIdentityProvider"
+	// SignOnServiceSetIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// SetIdentityProvider RPC.
+	SignOnServiceSetIdentityProviderProcedure = "/atoll.v1.SignOnService/SetIdentityProvider"
+	// SignOnServiceRemoveIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// RemoveIdentityProvider RPC.
+	SignOnServiceRemoveIdentityProviderProcedure = "/atoll.v1.SignOnService/RemoveIdentityProvider"
+	// SignOnServiceEndLoginsProcedure is the fully-qualified name of the SignOnService's EndLogins RPC.
+	SignOnServiceEndLoginsProcedure = "/atoll.v1.SignOnService/EndLogins"
 	// TaskServiceListTasksProcedure is the fully-qualified name of the TaskService's ListTasks RPC.
 	TaskServiceListTasksProcedure = "/atoll.v1.TaskService/ListTasks"
 	// TaskServiceGetTaskProcedure is the fully-qualified name of the TaskService's GetTask RPC.
@@ -3729,6 +3742,178 @@ func (UnimplementedUserServiceHandler) Authenticate(context.Context, *atollv1.Au
 
 func (UnimplementedUserServiceHandler) CertifyUser(context.Context, *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.CertifyUser is not implemented"))
+}
+
+// SignOnServiceClient is a client for the atoll.v1.SignOnService service.
+type SignOnServiceClient interface {
+	// GetIdentityProvider returns the settings, without the secret. It is NOT_EXIST if there is no provider.
+	GetIdentityProvider(context.Context, *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error)
+	// SetIdentityProvider replaces all settings. The answering server first tries a new secret at the provider.
+	SetIdentityProvider(context.Context, *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error)
+	// RemoveIdentityProvider turns single sign-on off, which suspends its users.
+	RemoveIdentityProvider(context.Context, *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error)
+	// EndLogins ends logins of a user of single sign-on. Users may end their own.
+	EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error)
+}
+
+// NewSignOnServiceClient constructs a client for the atoll.v1.SignOnService service. By default, it
+// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewSignOnServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SignOnServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	signOnServiceMethods := atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods()
+	return &signOnServiceClient{
+		getIdentityProvider: connect.NewClient[atollv1.GetIdentityProviderRequest, atollv1.IdentityProvider](
+			httpClient,
+			baseURL+SignOnServiceGetIdentityProviderProcedure,
+			connect.WithSchema(signOnServiceMethods.ByName("GetIdentityProvider")),
+			connect.WithClientOptions(opts...),
+		),
+		setIdentityProvider: connect.NewClient[atollv1.SetIdentityProviderRequest, atollv1.IdentityProvider](
+			httpClient,
+			baseURL+SignOnServiceSetIdentityProviderProcedure,
+			connect.WithSchema(signOnServiceMethods.ByName("SetIdentityProvider")),
+			connect.WithClientOptions(opts...),
+		),
+		removeIdentityProvider: connect.NewClient[atollv1.RemoveIdentityProviderRequest, atollv1.RemoveIdentityProviderResponse](
+			httpClient,
+			baseURL+SignOnServiceRemoveIdentityProviderProcedure,
+			connect.WithSchema(signOnServiceMethods.ByName("RemoveIdentityProvider")),
+			connect.WithClientOptions(opts...),
+		),
+		endLogins: connect.NewClient[atollv1.EndLoginsRequest, atollv1.EndLoginsResponse](
+			httpClient,
+			baseURL+SignOnServiceEndLoginsProcedure,
+			connect.WithSchema(signOnServiceMethods.ByName("EndLogins")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// signOnServiceClient implements SignOnServiceClient.
+type signOnServiceClient struct {
+	getIdentityProvider    *connect.Client[atollv1.GetIdentityProviderRequest, atollv1.IdentityProvider]
+	setIdentityProvider    *connect.Client[atollv1.SetIdentityProviderRequest, atollv1.IdentityProvider]
+	removeIdentityProvider *connect.Client[atollv1.RemoveIdentityProviderRequest, atollv1.RemoveIdentityProviderResponse]
+	endLogins              *connect.Client[atollv1.EndLoginsRequest, atollv1.EndLoginsResponse]
+}
+
+// GetIdentityProvider calls atoll.v1.SignOnService.GetIdentityProvider.
+func (c *signOnServiceClient) GetIdentityProvider(ctx context.Context, req *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	response, err := c.getIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetIdentityProvider calls atoll.v1.SignOnService.SetIdentityProvider.
+func (c *signOnServiceClient) SetIdentityProvider(ctx context.Context, req *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	response, err := c.setIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RemoveIdentityProvider calls atoll.v1.SignOnService.RemoveIdentityProvider.
+func (c *signOnServiceClient) RemoveIdentityProvider(ctx context.Context, req *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error) {
+	response, err := c.removeIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EndLogins calls atoll.v1.SignOnService.EndLogins.
+func (c *signOnServiceClient) EndLogins(ctx context.Context, req *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
+	response, err := c.endLogins.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SignOnServiceHandler is an implementation of the atoll.v1.SignOnService service.
+type SignOnServiceHandler interface {
+	// GetIdentityProvider returns the settings, without the secret. It is NOT_EXIST if there is no provider.
+	GetIdentityProvider(context.Context, *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error)
+	// SetIdentityProvider replaces all settings. The answering server first tries a new secret at the provider.
+	SetIdentityProvider(context.Context, *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error)
+	// RemoveIdentityProvider turns single sign-on off, which suspends its users.
+	RemoveIdentityProvider(context.Context, *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error)
+	// EndLogins ends logins of a user of single sign-on. Users may end their own.
+	EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error)
+}
+
+// NewSignOnServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewSignOnServiceHandler(svc SignOnServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	signOnServiceMethods := atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods()
+	signOnServiceGetIdentityProviderHandler := connect.NewUnaryHandlerSimple(
+		SignOnServiceGetIdentityProviderProcedure,
+		svc.GetIdentityProvider,
+		connect.WithSchema(signOnServiceMethods.ByName("GetIdentityProvider")),
+		connect.WithHandlerOptions(opts...),
+	)
+	signOnServiceSetIdentityProviderHandler := connect.NewUnaryHandlerSimple(
+		SignOnServiceSetIdentityProviderProcedure,
+		svc.SetIdentityProvider,
+		connect.WithSchema(signOnServiceMethods.ByName("SetIdentityProvider")),
+		connect.WithHandlerOptions(opts...),
+	)
+	signOnServiceRemoveIdentityProviderHandler := connect.NewUnaryHandlerSimple(
+		SignOnServiceRemoveIdentityProviderProcedure,
+		svc.RemoveIdentityProvider,
+		connect.WithSchema(signOnServiceMethods.ByName("RemoveIdentityProvider")),
+		connect.WithHandlerOptions(opts...),
+	)
+	signOnServiceEndLoginsHandler := connect.NewUnaryHandlerSimple(
+		SignOnServiceEndLoginsProcedure,
+		svc.EndLogins,
+		connect.WithSchema(signOnServiceMethods.ByName("EndLogins")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.SignOnService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case SignOnServiceGetIdentityProviderProcedure:
+			signOnServiceGetIdentityProviderHandler.ServeHTTP(w, r)
+		case SignOnServiceSetIdentityProviderProcedure:
+			signOnServiceSetIdentityProviderHandler.ServeHTTP(w, r)
+		case SignOnServiceRemoveIdentityProviderProcedure:
+			signOnServiceRemoveIdentityProviderHandler.ServeHTTP(w, r)
+		case SignOnServiceEndLoginsProcedure:
+			signOnServiceEndLoginsHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedSignOnServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedSignOnServiceHandler struct{}
+
+func (UnimplementedSignOnServiceHandler) GetIdentityProvider(context.Context, *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.GetIdentityProvider is not implemented"))
+}
+
+func (UnimplementedSignOnServiceHandler) SetIdentityProvider(context.Context, *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.SetIdentityProvider is not implemented"))
+}
+
+func (UnimplementedSignOnServiceHandler) RemoveIdentityProvider(context.Context, *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.RemoveIdentityProvider is not implemented"))
+}
+
+func (UnimplementedSignOnServiceHandler) EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.EndLogins is not implemented"))
 }
 
 // TaskServiceClient is a client for the atoll.v1.TaskService service.

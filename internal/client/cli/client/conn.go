@@ -150,6 +150,9 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 // login returns the user to act as and the password, empty for none. On a terminal
 // the password is asked for, once.
 func (a *App) login(dial dialFunc) (user, password string, err error) {
+	if saved, err := a.savedLoginToUse(); err != nil || saved.User != "" {
+		return saved.User, saved.Password, err
+	}
 	if a.user == "" {
 		return "", "", nil
 	}
@@ -201,6 +204,10 @@ func (a *App) Work(ctx context.Context, fn func(ctx context.Context, c *api.Clie
 		err = api.WithHint(err, `is the server running? Try "atoll doctor"`)
 	case errors.Is(err, atoll.ErrDenied) && c.Anonymous():
 		err = api.WithHint(err, `authenticate with --user, or with --token-file and root's token (the file "credential" in the server's data directory)`)
+	case errors.Is(err, atoll.ErrDenied):
+		if saved, _ := a.savedLoginToUse(); saved.User != "" { // Dial has reported an error.
+			err = api.WithHint(err, fmt.Sprintf(`this is the saved login of %q; if it has ended, run "atoll login" again`, saved.User))
+		}
 	}
 	return err
 }

@@ -3,20 +3,12 @@ package client
 import (
 	"errors"
 	"os"
-
-	"github.com/atollstore/atoll/internal/api"
 )
 
 // ExportLogin puts the user and the password into the environment, for a background process
 // that has no terminal and another working directory.
 func (a *App) ExportLogin() error {
-	user, password, err := a.login(func(cred api.Credential) (*api.Client, error) {
-		dial, _, err := a.dialer()
-		if err != nil {
-			return nil, err
-		}
-		return dial(cred)
-	})
+	user, password, err := a.login(a.DialAs)
 	if err != nil || user == "" {
 		return err
 	}

@@ -1,0 +1,210 @@
+package signon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/periodic"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+const (
+	maxAsking = 8 // The leader asks about this many users at a time.
+	// stopWait is how long a stopping server still waits for answers. A lost answer can cost a user the refresh token.
+	stopWait = 2 * time.Second
+
+	noProvider     = "its identity provider was removed or replaced"
+	signInEnded    = "the identity provider has ended the sign-in"
+	graceEnded     = "the identity provider has not confirmed the user within the grace period"
+	noRefreshToken = "the identity provider has issued no refresh token"
+)
+
+// roundPause returns the time between two searches for users who are due.
+func roundPause(p *catalog.Provider) time.Duration {
+	if p.Issuer == "" {
+		return time.Minute
+	}
+	return min(max(p.Recheck/10, time.Second), 30*time.Second)
+}
+
+// Run asks the provider about its users while this server leads, until ctx ends.
+func (s *Service) Run(ctx context.Context, jobs *periodic.Runner, leads func() bool) {
+	var settings, last time.Time
+	for range retry.Every(ctx, time.Second) {
+		p := s.cat.State().Overrides.Provider
+		if p == nil || p.Set.Equal(settings) && time.Since(last) < roundPause(p) {
+			continue
+		}
+		settings, last = p.Set, time.Now()
+		_ = jobs.Run(ctx, periodic.Job{ // The runner records a failure.
+			Name: "check users at the identity provider", If: leads, Run: func(ctx context.Context) error { return s.round(ctx, p, leads) },
+		})
+	}
+}
+
+// account is a user of single sign-on with its last check.
+type account struct {
+	user  catalog.User
+	check catalog.SignOnCheck
+}
+
+// accounts returns all users of single sign-on, and by name the checks that are left of removed users.
+func (s *Service) accounts(ctx context.Context) (all []account, stale map[string]catalog.SignOnCheck, err error) {
+	checks, err := s.cat.SignOnChecks(ctx) // Read first, so that a user who is created meanwhile leaves no stale check.
+	if err != nil {
+		return nil, nil, err
+	}
+	users, err := s.cat.Users(ctx)
+	for _, u := range users {
+		if u.SignOn == nil {
+			continue
+		}
+		check := checks[u.Name]
+		if !check.UserCreated.Equal(u.Created) {
+			check = catalog.SignOnCheck{Rev: check.Rev}
+		}
+		all = append(all, account{u, check})
+		delete(checks, u.Name)
+	}
+	return all, checks, err
+}
+
+// due reports whether a round has anything to do for an account.
+func (a account) due(p *catalog.Provider, now time.Time) bool {
+	switch since := now.Sub(a.check.Asked); {
+	case a.user.SignOn.Issuer != p.Issuer:
+		return !a.user.Suspended()
+	case a.user.Suspended() && a.check.RefreshToken == "":
+		return false
+	case !a.user.Suspended() && now.Sub(a.check.Confirmed) >= p.Grace:
+		return true
+	default: // A time in the future comes from a wrong clock.
+		return !a.check.Settings.Equal(p.Set) || since >= p.Recheck-roundPause(p) || since < -maxSkew
+	}
+}
+
+// round checks the users who are due. It also fails while the provider answers about nobody, so that the operators
+// hear of it before the grace period ends.
+func (s *Service) round(ctx context.Context, p *catalog.Provider, leads func() bool) error {
+	all, stale, err := s.accounts(ctx)
+	if err != nil {
+		return err
+	}
+	asking, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopWait, cancel) })()
+	connect := sync.OnceValues(func() (*client, error) { return s.connect(asking, p) })
+	var group errgroup.Group
+	group.SetLimit(maxAsking)
+	for name, check := range stale {
+		group.Go(func() error { return s.cat.RemoveSignOnCheck(ctx, name, check.Rev) })
+	}
+	for i := range all {
+		if present := s.cat.State().Overrides.Provider; ctx.Err() != nil || !leads() || present == nil || !present.Set.Equal(p.Set) {
+			break
+		}
+		if all[i].due(p, s.now()) {
+			group.Go(func() error { return s.recheck(asking, p, connect, &all[i]) })
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	all = slices.DeleteFunc(all, func(a account) bool { return a.user.SignOn.Issuer != p.Issuer || a.check.RefreshToken == "" })
+	if len(all) > 0 && !slices.ContainsFunc(all, func(a account) bool { return a.check.Failure == "" }) {
+		return errors.New(all[0].check.Failure)
+	}
+	return nil
+}
+
+// recheck asks about one account, and updates it in the catalog and in place.
+func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func() (*client, error), a *account) error {
+	if a.user.SignOn.Issuer != p.Issuer { // Its refresh token must not reach another provider.
+		return s.save(ctx, a, func(u *catalog.User) string { return suspend(u, noProvider) })
+	}
+	a.check.Asked, a.check.Settings = s.now(), p.Set
+	who, err := person{}, errors.New(noRefreshToken)
+	if a.check.RefreshToken != "" {
+		var c *client
+		if c, err = connect(); err == nil {
+			// Many providers accept a refresh token only once. This write keeps a former leader from using it too, and
+			// shows that the catalog can store the next one.
+			if err := s.cat.SaveSignOn(ctx, a.user, false, &a.check); err != nil {
+				return unlessConflict(err)
+			}
+			who, a.check.RefreshToken, err = c.refresh(ctx, a.user.SignOn.Subject, a.check.RefreshToken)
+		}
+	}
+	now := s.now()
+	switch {
+	case err == nil:
+		a.check.Confirmed, a.check.Failure = now, ""
+		return s.save(ctx, a, func(u *catalog.User) string { return assign(u, who.role) })
+	case errors.Is(err, errGrantRefused):
+		a.check.RefreshToken, a.check.Failure = "", ""
+		return s.save(ctx, a, func(u *catalog.User) string { return reject(u, signInEnded) })
+	}
+	a.check.Failure = withoutKind(err)
+	if a.check.Confirmed.After(now) { // A clock that was ahead must not prolong the grace period.
+		a.check.Confirmed = now
+	}
+	return s.save(ctx, a, func(u *catalog.User) string {
+		if u.Suspended() || now.Sub(a.check.Confirmed) < p.Grace {
+			return ""
+		}
+		return suspend(u, graceEnded)
+	})
+}
+
+// save stores an account's check, and its user if change returns an event. A sign-in that came between wins.
+func (s *Service) save(ctx context.Context, a *account, change func(*catalog.User) (event string)) error {
+	for range maxTries {
+		event := change(&a.user)
+		err := s.cat.SaveSignOn(ctx, a.user, event != "", &a.check)
+		if err == nil && event != "" {
+			s.note(ctx, map[bool]string{true: "warn"}[a.user.Suspended()], a.user.Name, event)
+		}
+		if !errors.Is(err, atoll.ErrConflict) {
+			return err
+		}
+		stored, err := s.cat.SignOnCheck(ctx, a.user.Name)
+		if err != nil || stored.Rev != a.check.Rev {
+			return err
+		}
+		u, err := s.cat.User(ctx, a.user.Name)
+		if errors.Is(err, atoll.ErrNotExist) || err == nil && (u.SignOn == nil || !u.Created.Equal(a.user.Created)) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		a.user = u
+	}
+	return fmt.Errorf("record the check of user %q: %w", a.user.Name, atoll.ErrConflict)
+}
+
+// unlessConflict drops the error of a claim that has lost against another change. The next round tries again.
+func unlessConflict(err error) error {
+	if errors.Is(err, atoll.ErrConflict) {
+		return nil
+	}
+	return err
+}
+
+// withoutKind returns an error's text for people, without the name of its kind at the end.
+func withoutKind(err error) string {
+	text := err.Error()
+	for _, kind := range []error{atoll.ErrUnavailable, atoll.ErrDenied, atoll.ErrInvalid} {
+		text = strings.TrimSuffix(text, ": "+kind.Error())
+	}
+	return text
+}
