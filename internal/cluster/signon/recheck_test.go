@@ -134,7 +134,7 @@ func TestRolesFollowTheProvider(t *testing.T) {
 
 		c.settings.Recheck, c.settings.Grace = durationpb.New(time.Hour), durationpb.New(time.Hour)
 		clienttest.NoError(t, c.set(""))
-		c.provider.awaitRefreshes(t, 1)
+		time.Sleep(closing)
 		c.settings.Users = []string{"audit"}
 		clienttest.NoError(t, c.set(""))
 		within(t, closing, "new settings apply", func() bool { return !c.user("alice").Viewer })

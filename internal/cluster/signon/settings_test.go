@@ -137,7 +137,7 @@ func TestSecretFollowsTheClusterKey(t *testing.T) {
 		})
 		c.signIn("alice")
 		clienttest.WriteKeys(t, keys, "new", "old")
-		if r, err := c.root.Encryption.RotateKey(t.Context(), &atollv1.RotateKeyRequest{}); err != nil || !r.Done {
+		if r, err := c.root.Keys.RotateKey(t.Context(), &atollv1.RotateKeyRequest{}); err != nil || !r.Done {
 			t.Fatalf("rotate: %v, %v", r, err)
 		}
 		clienttest.WriteKeys(t, keys, "new")
