@@ -186,7 +186,7 @@ func signOnRemoval(b *browser, g *glewlwyd, uma terminal) {
 	eventually(t, "the mount is cut off", func() bool {
 		return command(t, s.env, "", "timeout", "-s", "KILL", "20", "sh", "-c", `echo x >"$0/after" && sync "$0/after"`, dir).code != 0
 	})
-	uma.try("umount", dir)
+	uma.atoll("umount", "--force", dir)
 	b.see("Your session has ended")
 	uma.atoll("logout")
 	if r := uma.try("logout"); !strings.Contains(r.err, "no login is saved") {
@@ -196,7 +196,7 @@ func signOnRemoval(b *browser, g *glewlwyd, uma terminal) {
 	t.Log("Glewlwyd answers about a deleted user with status 500, so the grace period applies")
 	g.setGroup("uma", "staff")
 	uma, _ = terminalSignIn(b, g, "uma", false)
-	if got := uma.atoll("cat", "photos:/before"); got != "kept" {
+	if got := uma.atoll("fs", "cat", "photos:/before"); got != "kept" {
 		t.Errorf("after the return, the file has %q", got)
 	}
 	g.call("DELETE", "user/uma", nil)

@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // closing is how long the servers may take to act on a user's new record.
@@ -147,6 +148,7 @@ func TestRolesFollowTheProvider(t *testing.T) {
 }
 
 func TestGracePeriod(t *testing.T) {
+	tiertest.Standard(t)
 	runCluster(t, func(t *testing.T, c *cluster) {
 		alice := c.as(c.signIn("alice"))
 		for _, outage := range []faults{failsAt("", http.StatusBadGateway), failsAt("token", http.StatusUnauthorized), {forged: true}, {claims: object{"sub": "bob", "groups": "ops"}}} {
