@@ -74,6 +74,7 @@ const (
 	LevelRemoteLocks    = 8 // A rule can lock its copies, and a remote can show a store's past. Older servers would ignore both.
 	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.
 	LevelSealedWebhook  = 8 // With encryption, the webhook's URL is sealed; older servers would find no webhook.
+	LevelSignOn         = 8 // Users can sign in at an identity provider; older servers would ignore their suspension.
 )
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and

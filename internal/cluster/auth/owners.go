@@ -36,7 +36,7 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
 	u, err := l.cat.User(ctx, name)
 	if err == nil {
-		_, err = Admit(name, &u)
+		err = suspension(u, atoll.ErrNotExist)
 	}
 	if err != nil {
 		return api.Caller{}, "", err

@@ -57,7 +57,7 @@ func Admit(name string, u *catalog.User) (Principal, error) {
 	if u == nil {
 		return Principal{}, api.WithHint(fmt.Errorf("user %q does not exist: %w", name, atoll.ErrDenied), fmt.Sprintf("%q creates the user", "atoll user add "+name))
 	}
-	return PrincipalOf(*u), nil
+	return PrincipalOf(*u), suspension(*u, atoll.ErrDenied)
 }
 
 var (
