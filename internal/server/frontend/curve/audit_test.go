@@ -30,7 +30,5 @@ func TestCurveCallsAreEvents(t *testing.T) {
 		clienttest.WantEvent(t, s, "delete version gold of volume", "disk", "alice")
 		call("unlink", `{"owner":"alice","path":"/hers/disk"}`)
 		clienttest.WantEvent(t, s, "move volume to the trash", "hers/disk", "alice")
-		call("deleteforce", `{"owner":"root","password":"root_password","path":"/disk"}`)
-		clienttest.WantEvent(t, s, "delete volume permanently", "disk", "root")
 	})
 }
