@@ -154,7 +154,7 @@ func (a *App) ssoShow() *cobra.Command {
 func (a *App) ssoLogout() *cobra.Command {
 	return &cobra.Command{
 		Use:   "logout NAME",
-		Short: "End all logins, console sessions and mounts of a user of single sign-on",
+		Short: "End all logins, console sessions and mounts of a user",
 		Args:  exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {

@@ -11,5 +11,5 @@
 // The leader redeems each account's refresh token periodically, and reads its groups again (Service.Run). A refusal
 // suspends the account at once. Without a clear answer, the account works until its grace period ends.
 //
-// The provider's metadata and keys are read anew for each sign-in, so a key that it withdraws is refused at once.
+// The provider's metadata and keys are read again for each sign-in, so a key that it withdraws is refused at once.
 package signon
