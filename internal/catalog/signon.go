@@ -197,7 +197,7 @@ func (c *Catalog) SignOnChecks(ctx context.Context) (map[string]SignOnCheck, err
 }
 
 // SaveSignOn replaces a user's check and updates check.Rev. With withUser it also replaces the user's record, or creates
-// it if u.Rev is 0. It returns ErrConflict if either has changed since it was read.
+// it if u.Rev is 0. It returns ErrConflict if a record that it replaces has changed since it was read.
 func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *SignOnCheck) error {
 	if u.Rev == 0 {
 		if err := cmp.Or(CheckUserName(u.Name), c.admit(Root)); err != nil {
@@ -208,10 +208,9 @@ func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *
 	defer done()
 	check.UserCreated = u.Created
 	w, key := c.mark(), checkPrefix+u.Name
-	t := Txn{
-		If: []Cmp{{Key: key, Rev: check.Rev}, {Key: userKey(u.Name), Rev: u.Rev}}, Then: []Op{{Key: key, Value: encode(w, check)}}, Read: []string{key},
-	}
+	t := Txn{If: []Cmp{{Key: key, Rev: check.Rev}}, Then: []Op{{Key: key, Value: encode(w, check)}}, Read: []string{key}}
 	if withUser {
+		t.If = append(t.If, Cmp{Key: userKey(u.Name), Rev: u.Rev})
 		t.Then = append(t.Then, Op{Key: userKey(u.Name), Value: encode(w, u)})
 	}
 	res, ok, err := c.commit(ctx, w, t)

@@ -202,9 +202,12 @@ func (s *Service) EndLogins(ctx context.Context, r *atollv1.EndLoginsRequest) (*
 		if u.SignOn == nil {
 			return api.WithHint(invalid("user %q is a local user", u.Name), fmt.Sprintf("%q ends its connections", "atoll user passwd "+u.Name))
 		}
+		before := len(u.SignOn.Logins)
 		u.SignOn.Logins = slices.DeleteFunc(u.SignOn.Logins, func(l catalog.Login) bool { return r.Password == "" || bytes.Equal(l.Sum, sum[:]) })
 		if r.Password == "" {
 			newMark(&u)
+		} else if len(u.SignOn.Logins) == before { // Needless writes would compete with the user's suspension.
+			return nil
 		}
 		_, err = s.cat.UpdateUser(ctx, u)
 		return err

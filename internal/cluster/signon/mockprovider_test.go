@@ -35,6 +35,7 @@ type faults struct {
 	algorithm string        // This is "none" or "HS256".
 	forged    bool          // Tokens are signed with a key that is not published.
 	skew      time.Duration // The provider's clock is ahead by this much.
+	meanwhile func()        // This runs before each answer.
 	// A request whose path ends with at goes to answer, if that is set.
 	at     string
 	answer http.HandlerFunc
@@ -169,6 +170,9 @@ func (m *mockProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m.locked(func() { f = m.faults }); f.answer != nil && strings.HasSuffix(r.URL.Path, f.at) {
 		f.answer(w, r)
 		return
+	}
+	if f.meanwhile != nil {
+		f.meanwhile()
 	}
 	_ = r.ParseForm()
 	w.Header().Set("Date", time.Now().Add(f.skew).UTC().Format(http.TimeFormat))

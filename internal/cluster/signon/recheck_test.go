@@ -210,6 +210,20 @@ func TestRefreshTokenOutlastsChangesAndStops(t *testing.T) {
 	})
 }
 
+func TestChangesOfAUserDoNotPutOffItsSuspension(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		c.signIn("alice")
+		cat := c.server.Env().Catalog
+		c.provider.inject(faults{meanwhile: func() {
+			if u, err := cat.User(t.Context(), "alice"); err == nil {
+				_, _ = cat.UpdateUser(t.Context(), u) // It may lose against the suspension.
+			}
+		}})
+		c.provider.remove("alice")
+		within(t, recheck+closing, "alice is suspended", func() bool { return c.suspended("alice") != "" })
+	})
+}
+
 func TestServerWithWrongClock(t *testing.T) {
 	runCluster(t, func(t *testing.T, c *cluster) {
 		login := c.signIn("alice")
