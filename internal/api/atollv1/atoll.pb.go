@@ -11945,6 +11945,7 @@ type User struct {
 	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one replica; set in lists and where there is a quota
 	Viewer        bool                   `protobuf:"varint,8,opt,name=viewer,proto3" json:"viewer,omitempty"`                           // sees status, events and metrics, and no data
 	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"`                    // if set, the user creates only in it, and sets rate limits there
+	SignOn        *SignOnAccount         `protobuf:"bytes,20,opt,name=sign_on,json=signOn,proto3" json:"sign_on,omitempty"`             // absent for a local user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12042,6 +12043,478 @@ func (x *User) GetDirectory() string {
 	return ""
 }
 
+func (x *User) GetSignOn() *SignOnAccount {
+	if x != nil {
+		return x.SignOn
+	}
+	return nil
+}
+
+type SignOnAccount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Issuer        string                 `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	Subject       string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Suspended     string                 `protobuf:"bytes,3,opt,name=suspended,proto3" json:"suspended,omitempty"` // why no credential of the user is accepted; empty while they are
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignOnAccount) Reset() {
+	*x = SignOnAccount{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignOnAccount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignOnAccount) ProtoMessage() {}
+
+func (x *SignOnAccount) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignOnAccount.ProtoReflect.Descriptor instead.
+func (*SignOnAccount) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *SignOnAccount) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *SignOnAccount) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *SignOnAccount) GetSuspended() string {
+	if x != nil {
+		return x.Suspended
+	}
+	return ""
+}
+
+type IdentityProvider struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Issuer        string                 `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"` // an https URL, exactly as in the provider's tokens
+	ClientId      string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	ConsoleUrls   []string               `protobuf:"bytes,3,rep,name=console_urls,json=consoleUrls,proto3" json:"console_urls,omitempty"` // where browsers reach the console; terminals use the first
+	Admins        []string               `protobuf:"bytes,4,rep,name=admins,proto3" json:"admins,omitempty"`                              // these three are values of groups_claim; nobody else may enter
+	Users         []string               `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`
+	Viewers       []string               `protobuf:"bytes,6,rep,name=viewers,proto3" json:"viewers,omitempty"`
+	GroupsClaim   string                 `protobuf:"bytes,7,opt,name=groups_claim,json=groupsClaim,proto3" json:"groups_claim,omitempty"`     // default "groups"; dots lead into objects
+	NameClaim     string                 `protobuf:"bytes,8,opt,name=name_claim,json=nameClaim,proto3" json:"name_claim,omitempty"`           // default "preferred_username"
+	Scopes        []string               `protobuf:"bytes,9,rep,name=scopes,proto3" json:"scopes,omitempty"`                                  // besides "openid"; default "profile", "email" and "offline_access"
+	Ca            string                 `protobuf:"bytes,10,opt,name=ca,proto3" json:"ca,omitempty"`                                         // certificates in PEM that replace the system's
+	Label         string                 `protobuf:"bytes,11,opt,name=label,proto3" json:"label,omitempty"`                                   // on the login page; default: the issuer's host
+	Recheck       *durationpb.Duration   `protobuf:"bytes,12,opt,name=recheck,proto3" json:"recheck,omitempty"`                               // how often the provider is asked about each user; default 5 minutes
+	Grace         *durationpb.Duration   `protobuf:"bytes,13,opt,name=grace,proto3" json:"grace,omitempty"`                                   // how long a user works without its answer; default 24 hours
+	LoginLife     *durationpb.Duration   `protobuf:"bytes,14,opt,name=login_life,json=loginLife,proto3" json:"login_life,omitempty"`          // of a password from "atoll login"; default 30 days
+	RedirectUris  []string               `protobuf:"bytes,15,rep,name=redirect_uris,json=redirectUris,proto3" json:"redirect_uris,omitempty"` // only in responses: to register at the provider
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentityProvider) Reset() {
+	*x = IdentityProvider{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityProvider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityProvider) ProtoMessage() {}
+
+func (x *IdentityProvider) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityProvider.ProtoReflect.Descriptor instead.
+func (*IdentityProvider) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *IdentityProvider) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetClientId() string {
+	if x != nil {
+		return x.ClientId
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetConsoleUrls() []string {
+	if x != nil {
+		return x.ConsoleUrls
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetAdmins() []string {
+	if x != nil {
+		return x.Admins
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetUsers() []string {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetViewers() []string {
+	if x != nil {
+		return x.Viewers
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetGroupsClaim() string {
+	if x != nil {
+		return x.GroupsClaim
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetNameClaim() string {
+	if x != nil {
+		return x.NameClaim
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetScopes() []string {
+	if x != nil {
+		return x.Scopes
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *IdentityProvider) GetRecheck() *durationpb.Duration {
+	if x != nil {
+		return x.Recheck
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetGrace() *durationpb.Duration {
+	if x != nil {
+		return x.Grace
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetLoginLife() *durationpb.Duration {
+	if x != nil {
+		return x.LoginLife
+	}
+	return nil
+}
+
+func (x *IdentityProvider) GetRedirectUris() []string {
+	if x != nil {
+		return x.RedirectUris
+	}
+	return nil
+}
+
+type GetIdentityProviderRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetIdentityProviderRequest) Reset() {
+	*x = GetIdentityProviderRequest{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetIdentityProviderRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetIdentityProviderRequest) ProtoMessage() {}
+
+func (x *GetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetIdentityProviderRequest.ProtoReflect.Descriptor instead.
+func (*GetIdentityProviderRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+type SetIdentityProviderRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Provider      *IdentityProvider      `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`
+	ClientSecret  string                 `protobuf:"bytes,2,opt,name=client_secret,json=clientSecret,proto3" json:"client_secret,omitempty"` // empty keeps it, if issuer, client_id and ca stay the same
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetIdentityProviderRequest) Reset() {
+	*x = SetIdentityProviderRequest{}
+	mi := &file_atoll_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetIdentityProviderRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetIdentityProviderRequest) ProtoMessage() {}
+
+func (x *SetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetIdentityProviderRequest.ProtoReflect.Descriptor instead.
+func (*SetIdentityProviderRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *SetIdentityProviderRequest) GetProvider() *IdentityProvider {
+	if x != nil {
+		return x.Provider
+	}
+	return nil
+}
+
+func (x *SetIdentityProviderRequest) GetClientSecret() string {
+	if x != nil {
+		return x.ClientSecret
+	}
+	return ""
+}
+
+type RemoveIdentityProviderRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveIdentityProviderRequest) Reset() {
+	*x = RemoveIdentityProviderRequest{}
+	mi := &file_atoll_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveIdentityProviderRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveIdentityProviderRequest) ProtoMessage() {}
+
+func (x *RemoveIdentityProviderRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveIdentityProviderRequest.ProtoReflect.Descriptor instead.
+func (*RemoveIdentityProviderRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{185}
+}
+
+type RemoveIdentityProviderResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveIdentityProviderResponse) Reset() {
+	*x = RemoveIdentityProviderResponse{}
+	mi := &file_atoll_proto_msgTypes[186]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveIdentityProviderResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveIdentityProviderResponse) ProtoMessage() {}
+
+func (x *RemoveIdentityProviderResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[186]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveIdentityProviderResponse.ProtoReflect.Descriptor instead.
+func (*RemoveIdentityProviderResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{186}
+}
+
+type EndLoginsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	User  string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// This ends only the login with this password. Empty ends all, and the user's console sessions and connections.
+	Password      string `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndLoginsRequest) Reset() {
+	*x = EndLoginsRequest{}
+	mi := &file_atoll_proto_msgTypes[187]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndLoginsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndLoginsRequest) ProtoMessage() {}
+
+func (x *EndLoginsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[187]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndLoginsRequest.ProtoReflect.Descriptor instead.
+func (*EndLoginsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{187}
+}
+
+func (x *EndLoginsRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *EndLoginsRequest) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
+type EndLoginsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndLoginsResponse) Reset() {
+	*x = EndLoginsResponse{}
+	mi := &file_atoll_proto_msgTypes[188]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndLoginsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndLoginsResponse) ProtoMessage() {}
+
+func (x *EndLoginsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[188]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndLoginsResponse.ProtoReflect.Descriptor instead.
+func (*EndLoginsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{188}
+}
+
 type CreateUserRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -12056,7 +12529,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12068,7 +12541,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12081,7 +12554,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -12134,7 +12607,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12146,7 +12619,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12159,7 +12632,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 type ListUsersResponse struct {
@@ -12171,7 +12644,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12183,7 +12656,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12196,7 +12669,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -12218,7 +12691,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12230,7 +12703,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12243,7 +12716,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -12284,7 +12757,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12296,7 +12769,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12309,7 +12782,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -12336,7 +12809,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12348,7 +12821,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12361,7 +12834,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -12390,7 +12863,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12402,7 +12875,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12415,7 +12888,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -12455,7 +12928,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12467,7 +12940,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12480,7 +12953,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -12498,7 +12971,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12510,7 +12983,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12523,7 +12996,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type Task struct {
@@ -12546,7 +13019,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12558,7 +13031,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12571,7 +13044,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *Task) GetId() string {
@@ -12667,7 +13140,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12679,7 +13152,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12692,7 +13165,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -12711,7 +13184,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12723,7 +13196,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12736,7 +13209,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -12755,7 +13228,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12767,7 +13240,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12780,7 +13253,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -12799,7 +13272,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12811,7 +13284,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12824,7 +13297,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -12860,7 +13333,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12872,7 +13345,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12885,7 +13358,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Remote) GetName() string {
@@ -13038,7 +13511,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13050,7 +13523,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13063,7 +13536,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -13184,7 +13657,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13196,7 +13669,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13209,7 +13682,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -13269,7 +13742,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13281,7 +13754,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13294,7 +13767,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Copy) GetId() string {
@@ -13454,7 +13927,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13466,7 +13939,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13479,7 +13952,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -13551,7 +14024,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13563,7 +14036,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13576,7 +14049,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -13631,7 +14104,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13643,7 +14116,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13656,7 +14129,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -13725,7 +14198,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13737,7 +14210,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13750,7 +14223,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -13777,7 +14250,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13789,7 +14262,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13802,7 +14275,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -13827,7 +14300,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13839,7 +14312,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13852,7 +14325,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 type ListRemotesRequest struct {
@@ -13863,7 +14336,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13875,7 +14348,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13888,7 +14361,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 type ListRemotesResponse struct {
@@ -13902,7 +14375,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13914,7 +14387,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13927,7 +14400,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -13961,7 +14434,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13973,7 +14446,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13986,7 +14459,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -14013,7 +14486,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14025,7 +14498,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14038,7 +14511,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -14063,7 +14536,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14075,7 +14548,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14088,7 +14561,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 type CopyToRemoteRequest struct {
@@ -14102,7 +14575,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14114,7 +14587,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14127,7 +14600,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -14164,7 +14637,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14176,7 +14649,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14189,7 +14662,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -14252,7 +14725,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14264,7 +14737,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14277,7 +14750,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -14403,7 +14876,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14415,7 +14888,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14428,7 +14901,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -14463,7 +14936,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14475,7 +14948,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14488,7 +14961,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -14571,7 +15044,7 @@ type ListExpiringCopiesRequest struct {
 
 func (x *ListExpiringCopiesRequest) Reset() {
 	*x = ListExpiringCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14583,7 +15056,7 @@ func (x *ListExpiringCopiesRequest) String() string {
 func (*ListExpiringCopiesRequest) ProtoMessage() {}
 
 func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14596,7 +15069,7 @@ func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
@@ -14623,7 +15096,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14635,7 +15108,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14648,7 +15121,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -14676,7 +15149,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14688,7 +15161,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14701,7 +15174,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -14734,7 +15207,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14746,7 +15219,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14759,7 +15232,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -14777,7 +15250,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14789,7 +15262,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14802,7 +15275,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 type ListRemoteRulesRequest struct {
@@ -14813,7 +15286,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14825,7 +15298,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14838,7 +15311,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 type ListRemoteRulesResponse struct {
@@ -14851,7 +15324,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14863,7 +15336,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14876,7 +15349,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -14903,7 +15376,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14915,7 +15388,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14928,7 +15401,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -14956,7 +15429,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14968,7 +15441,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14981,7 +15454,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -15019,7 +15492,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15031,7 +15504,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15044,7 +15517,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -15095,7 +15568,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15107,7 +15580,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15120,7 +15593,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -15173,7 +15646,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15185,7 +15658,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15198,7 +15671,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -15253,7 +15726,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15265,7 +15738,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15278,7 +15751,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -15307,7 +15780,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15319,7 +15792,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15332,7 +15805,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -15384,7 +15857,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15396,7 +15869,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15409,7 +15882,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -15516,7 +15989,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15528,7 +16001,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15541,7 +16014,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -15595,7 +16068,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15607,7 +16080,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15620,7 +16093,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *MountRequest) GetName() string {
@@ -15678,7 +16151,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15690,7 +16163,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15703,7 +16176,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *MountInfo) GetName() string {
@@ -15751,7 +16224,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15763,7 +16236,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15776,7 +16249,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -15801,7 +16274,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15813,7 +16286,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15826,7 +16299,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 type ListMountsRequest struct {
@@ -15837,7 +16310,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15849,7 +16322,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15862,7 +16335,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 type ListMountsResponse struct {
@@ -15874,7 +16347,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15886,7 +16359,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15899,7 +16372,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -15918,7 +16391,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15930,7 +16403,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15943,7 +16416,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -15965,7 +16438,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15977,7 +16450,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15990,7 +16463,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -16041,7 +16514,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16053,7 +16526,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16066,7 +16539,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -16163,7 +16636,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16175,7 +16648,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16188,7 +16661,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -16214,7 +16687,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16226,7 +16699,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16239,7 +16712,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -16258,7 +16731,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16270,7 +16743,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16283,7 +16756,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -16301,7 +16774,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16313,7 +16786,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16326,7 +16799,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -16347,7 +16820,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16359,7 +16832,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16372,7 +16845,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -16438,6 +16911,204 @@ func (x *GetCapacityResponse) GetClasses() []*ClassSpace {
 	return nil
 }
 
+type GetPermissionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Calls         []string               `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"` // at most 32 names, such as CreateVersion
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // at most 100 media; with none, the calls are about the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPermissionsRequest) Reset() {
+	*x = GetPermissionsRequest{}
+	mi := &file_atoll_proto_msgTypes[253]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPermissionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPermissionsRequest) ProtoMessage() {}
+
+func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[253]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPermissionsRequest.ProtoReflect.Descriptor instead.
+func (*GetPermissionsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{253}
+}
+
+func (x *GetPermissionsRequest) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *GetPermissionsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type GetPermissionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Media         []*Permissions         `protobuf:"bytes,1,rep,name=media,proto3" json:"media,omitempty"`         // those that exist and that the caller may read
+	Calls         []string               `protobuf:"bytes,2,rep,name=calls,proto3" json:"calls,omitempty"`         // without names: the calls that are allowed
+	Directory     string                 `protobuf:"bytes,3,opt,name=directory,proto3" json:"directory,omitempty"` // the only one in which the caller may create media; empty: no limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPermissionsResponse) Reset() {
+	*x = GetPermissionsResponse{}
+	mi := &file_atoll_proto_msgTypes[254]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPermissionsResponse) ProtoMessage() {}
+
+func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[254]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*GetPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{254}
+}
+
+func (x *GetPermissionsResponse) GetMedia() []*Permissions {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *GetPermissionsResponse) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *GetPermissionsResponse) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+// Permissions say what the caller may do with a medium. An allowed call can still fail for
+// its arguments, or because the medium is in use.
+type Permissions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Calls         []string               `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`                              // that neither the caller's rights, a mirror nor Object Lock rule out
+	ReadOnly      string                 `protobuf:"bytes,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`        // why the caller cannot change the contents; empty if it can
+	HoldsLocks    bool                   `protobuf:"varint,5,opt,name=holds_locks,json=holdsLocks,proto3" json:"holds_locks,omitempty"` // its redundancy cannot be lowered
+	ObjectLock    bool                   `protobuf:"varint,6,opt,name=object_lock,json=objectLock,proto3" json:"object_lock,omitempty"` // it is a bucket that Object Lock keeps from removal and restores
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Permissions) Reset() {
+	*x = Permissions{}
+	mi := &file_atoll_proto_msgTypes[255]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Permissions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Permissions) ProtoMessage() {}
+
+func (x *Permissions) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[255]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Permissions.ProtoReflect.Descriptor instead.
+func (*Permissions) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{255}
+}
+
+func (x *Permissions) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Permissions) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Permissions) GetCalls() []string {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *Permissions) GetReadOnly() string {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return ""
+}
+
+func (x *Permissions) GetHoldsLocks() bool {
+	if x != nil {
+		return x.HoldsLocks
+	}
+	return false
+}
+
+func (x *Permissions) GetObjectLock() bool {
+	if x != nil {
+		return x.ObjectLock
+	}
+	return false
+}
+
 type GetMediumHealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -16447,7 +17118,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16459,7 +17130,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16472,7 +17143,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -16498,7 +17169,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16510,7 +17181,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16523,7 +17194,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -16589,7 +17260,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16601,7 +17272,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16614,7 +17285,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -16710,7 +17381,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16722,7 +17393,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16735,7 +17406,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -16756,7 +17427,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16768,7 +17439,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16781,7 +17452,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -16821,7 +17492,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16833,7 +17504,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16846,7 +17517,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *Client) GetProtocol() string {
@@ -16930,7 +17601,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16942,7 +17613,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16955,7 +17626,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *Mirror) GetName() string {
@@ -17092,7 +17763,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17104,7 +17775,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17117,7 +17788,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -17178,7 +17849,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17190,7 +17861,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17203,7 +17874,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -17222,7 +17893,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17234,7 +17905,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17247,7 +17918,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -17267,7 +17938,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17279,7 +17950,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17292,7 +17963,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -17320,7 +17991,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17332,7 +18003,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17345,7 +18016,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -17379,7 +18050,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17391,7 +18062,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17404,7 +18075,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -17430,7 +18101,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17442,7 +18113,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17455,7 +18126,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -17474,7 +18145,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17486,7 +18157,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17499,7 +18170,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -17519,7 +18190,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17531,7 +18202,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17544,7 +18215,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -17571,7 +18242,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17583,7 +18254,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17596,7 +18267,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -17622,7 +18293,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17634,7 +18305,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17647,7 +18318,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -17669,7 +18340,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17681,7 +18352,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17694,7 +18365,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -17735,7 +18406,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17747,7 +18418,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17760,7 +18431,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -17792,7 +18463,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17804,7 +18475,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17817,7 +18488,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -17883,7 +18554,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17895,7 +18566,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17908,7 +18579,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -17961,7 +18632,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17973,7 +18644,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17986,7 +18657,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -18052,7 +18723,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18064,7 +18735,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18077,7 +18748,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -18134,7 +18805,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18146,7 +18817,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18159,7 +18830,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -18198,7 +18869,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18210,7 +18881,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18223,7 +18894,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 type GetMirrorPagesRequest struct {
@@ -18240,7 +18911,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18252,7 +18923,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18265,7 +18936,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -18323,7 +18994,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18335,7 +19006,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18348,7 +19019,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{283}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -18393,7 +19064,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18405,7 +19076,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18418,7 +19089,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{284}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -18472,7 +19143,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18484,7 +19155,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18497,7 +19168,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{285}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -18518,7 +19189,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18530,7 +19201,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18543,7 +19214,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{286}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -18581,7 +19252,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18593,7 +19264,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18606,7 +19277,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{287}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -18664,7 +19335,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18676,7 +19347,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18689,7 +19360,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{288}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -18726,7 +19397,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18738,7 +19409,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18751,7 +19422,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{289}
 }
 
 func (x *Key) GetKey() []byte {
@@ -18802,7 +19473,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18814,7 +19485,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18827,7 +19498,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{290}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -18877,7 +19548,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18889,7 +19560,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18902,7 +19573,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{291}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -18949,7 +19620,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18961,7 +19632,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18974,7 +19645,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{281}
+	return file_atoll_proto_rawDescGZIP(), []int{292}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -19037,7 +19708,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19049,7 +19720,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19062,7 +19733,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{282}
+	return file_atoll_proto_rawDescGZIP(), []int{293}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -19095,7 +19766,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19107,7 +19778,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19120,7 +19791,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{283}
+	return file_atoll_proto_rawDescGZIP(), []int{294}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -19138,7 +19809,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19150,7 +19821,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19163,7 +19834,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{284}
+	return file_atoll_proto_rawDescGZIP(), []int{295}
 }
 
 type AddNodeResponse struct {
@@ -19176,7 +19847,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[296]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19188,7 +19859,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[296]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19201,7 +19872,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{285}
+	return file_atoll_proto_rawDescGZIP(), []int{296}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -19233,7 +19904,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19245,7 +19916,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19258,7 +19929,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{286}
+	return file_atoll_proto_rawDescGZIP(), []int{297}
 }
 
 func (x *AccessKey) GetId() string {
@@ -19327,7 +19998,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19339,7 +20010,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19352,7 +20023,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{287}
+	return file_atoll_proto_rawDescGZIP(), []int{298}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -19414,7 +20085,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19426,7 +20097,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19439,7 +20110,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{288}
+	return file_atoll_proto_rawDescGZIP(), []int{299}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -19464,7 +20135,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19476,7 +20147,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19489,7 +20160,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{289}
+	return file_atoll_proto_rawDescGZIP(), []int{300}
 }
 
 type ListAccessKeysResponse struct {
@@ -19501,7 +20172,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19513,7 +20184,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19526,7 +20197,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{290}
+	return file_atoll_proto_rawDescGZIP(), []int{301}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -19545,7 +20216,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[302]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19557,7 +20228,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[302]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19570,7 +20241,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{291}
+	return file_atoll_proto_rawDescGZIP(), []int{302}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -19578,6 +20249,367 @@ func (x *RevokeAccessKeyRequest) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+type GetBucketRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetBucketRulesRequest) Reset() {
+	*x = GetBucketRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[303]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetBucketRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetBucketRulesRequest) ProtoMessage() {}
+
+func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[303]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetBucketRulesRequest.ProtoReflect.Descriptor instead.
+func (*GetBucketRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{303}
+}
+
+func (x *GetBucketRulesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type BucketRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *BucketDocument        `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`                                     // JSON
+	Lifecycle     *BucketDocument        `protobuf:"bytes,2,opt,name=lifecycle,proto3" json:"lifecycle,omitempty"`                               // XML
+	Cors          *BucketDocument        `protobuf:"bytes,3,opt,name=cors,proto3" json:"cors,omitempty"`                                         // XML
+	Public        []*PublicAccess        `protobuf:"bytes,4,rep,name=public,proto3" json:"public,omitempty"`                                     // what anyone may do now
+	PolicyIgnored bool                   `protobuf:"varint,5,opt,name=policy_ignored,json=policyIgnored,proto3" json:"policy_ignored,omitempty"` // a public access block keeps the policy from counting
+	PolicyBlocked bool                   `protobuf:"varint,6,opt,name=policy_blocked,json=policyBlocked,proto3" json:"policy_blocked,omitempty"` // a public access block refuses new public policies
+	PublicObjects bool                   `protobuf:"varint,7,opt,name=public_objects,json=publicObjects,proto3" json:"public_objects,omitempty"` // the ACL public-read can make single objects public
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketRules) Reset() {
+	*x = BucketRules{}
+	mi := &file_atoll_proto_msgTypes[304]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketRules) ProtoMessage() {}
+
+func (x *BucketRules) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[304]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketRules.ProtoReflect.Descriptor instead.
+func (*BucketRules) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{304}
+}
+
+func (x *BucketRules) GetPolicy() *BucketDocument {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *BucketRules) GetLifecycle() *BucketDocument {
+	if x != nil {
+		return x.Lifecycle
+	}
+	return nil
+}
+
+func (x *BucketRules) GetCors() *BucketDocument {
+	if x != nil {
+		return x.Cors
+	}
+	return nil
+}
+
+func (x *BucketRules) GetPublic() []*PublicAccess {
+	if x != nil {
+		return x.Public
+	}
+	return nil
+}
+
+func (x *BucketRules) GetPolicyIgnored() bool {
+	if x != nil {
+		return x.PolicyIgnored
+	}
+	return false
+}
+
+func (x *BucketRules) GetPolicyBlocked() bool {
+	if x != nil {
+		return x.PolicyBlocked
+	}
+	return false
+}
+
+func (x *BucketRules) GetPublicObjects() bool {
+	if x != nil {
+		return x.PublicObjects
+	}
+	return false
+}
+
+// BucketDocument is a part of a bucket's rules, as S3 clients send it.
+type BucketDocument struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`         // empty if the bucket has none
+	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"` // differs for another text, and for another bucket
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketDocument) Reset() {
+	*x = BucketDocument{}
+	mi := &file_atoll_proto_msgTypes[305]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketDocument) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketDocument) ProtoMessage() {}
+
+func (x *BucketDocument) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[305]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketDocument.ProtoReflect.Descriptor instead.
+func (*BucketDocument) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{305}
+}
+
+func (x *BucketDocument) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *BucketDocument) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+type PublicAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Exact         bool                   `protobuf:"varint,2,opt,name=exact,proto3" json:"exact,omitempty"` // it covers only this key, or listings with exactly this prefix
+	List          bool                   `protobuf:"varint,3,opt,name=list,proto3" json:"list,omitempty"`   // it allows listing, not reading
+	Acl           bool                   `protobuf:"varint,4,opt,name=acl,proto3" json:"acl,omitempty"`     // it comes from the bucket's ACL, not from the policy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublicAccess) Reset() {
+	*x = PublicAccess{}
+	mi := &file_atoll_proto_msgTypes[306]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublicAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublicAccess) ProtoMessage() {}
+
+func (x *PublicAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[306]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublicAccess.ProtoReflect.Descriptor instead.
+func (*PublicAccess) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{306}
+}
+
+func (x *PublicAccess) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *PublicAccess) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
+func (x *PublicAccess) GetList() bool {
+	if x != nil {
+		return x.List
+	}
+	return false
+}
+
+func (x *PublicAccess) GetAcl() bool {
+	if x != nil {
+		return x.Acl
+	}
+	return false
+}
+
+type SetBucketRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Part          string                 `protobuf:"bytes,2,opt,name=part,proto3" json:"part,omitempty"`         // policy, lifecycle or cors
+	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`         // empty deletes the part
+	Revision      string                 `protobuf:"bytes,4,opt,name=revision,proto3" json:"revision,omitempty"` // the call fails with a conflict unless the part still has it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketRulesRequest) Reset() {
+	*x = SetBucketRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[307]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketRulesRequest) ProtoMessage() {}
+
+func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[307]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketRulesRequest.ProtoReflect.Descriptor instead.
+func (*SetBucketRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{307}
+}
+
+func (x *SetBucketRulesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetPart() string {
+	if x != nil {
+		return x.Part
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *SetBucketRulesRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+type SetBucketRulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketRulesResponse) Reset() {
+	*x = SetBucketRulesResponse{}
+	mi := &file_atoll_proto_msgTypes[308]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketRulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketRulesResponse) ProtoMessage() {}
+
+func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[308]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketRulesResponse.ProtoReflect.Descriptor instead.
+func (*SetBucketRulesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{308}
 }
 
 var File_atoll_proto protoreflect.FileDescriptor
@@ -20611,7 +21643,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12PurgeTrashResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x05R\aremoved\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1c\n" +
-	"\tprotected\x18\x03 \x01(\x05R\tprotected\"\x97\x02\n" +
+	"\tprotected\x18\x03 \x01(\x05R\tprotected\"\xc9\x02\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fhas_password\x18\x02 \x01(\bR\vhasPassword\x12\x16\n" +
@@ -20623,7 +21655,41 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\a \x01(\x03R\tusedBytes\x12\x16\n" +
 	"\x06viewer\x18\b \x01(\bR\x06viewer\x12\x1c\n" +
-	"\tdirectory\x18d \x01(\tR\tdirectory\"\xa7\x01\n" +
+	"\tdirectory\x18d \x01(\tR\tdirectory\x120\n" +
+	"\asign_on\x18\x14 \x01(\v2\x17.atoll.v1.SignOnAccountR\x06signOn\"_\n" +
+	"\rSignOnAccount\x12\x16\n" +
+	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1c\n" +
+	"\tsuspended\x18\x03 \x01(\tR\tsuspended\"\xf7\x03\n" +
+	"\x10IdentityProvider\x12\x16\n" +
+	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x1b\n" +
+	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
+	"\fconsole_urls\x18\x03 \x03(\tR\vconsoleUrls\x12\x16\n" +
+	"\x06admins\x18\x04 \x03(\tR\x06admins\x12\x14\n" +
+	"\x05users\x18\x05 \x03(\tR\x05users\x12\x18\n" +
+	"\aviewers\x18\x06 \x03(\tR\aviewers\x12!\n" +
+	"\fgroups_claim\x18\a \x01(\tR\vgroupsClaim\x12\x1d\n" +
+	"\n" +
+	"name_claim\x18\b \x01(\tR\tnameClaim\x12\x16\n" +
+	"\x06scopes\x18\t \x03(\tR\x06scopes\x12\x0e\n" +
+	"\x02ca\x18\n" +
+	" \x01(\tR\x02ca\x12\x14\n" +
+	"\x05label\x18\v \x01(\tR\x05label\x123\n" +
+	"\arecheck\x18\f \x01(\v2\x19.google.protobuf.DurationR\arecheck\x12/\n" +
+	"\x05grace\x18\r \x01(\v2\x19.google.protobuf.DurationR\x05grace\x128\n" +
+	"\n" +
+	"login_life\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tloginLife\x12#\n" +
+	"\rredirect_uris\x18\x0f \x03(\tR\fredirectUris\"\x1c\n" +
+	"\x1aGetIdentityProviderRequest\"y\n" +
+	"\x1aSetIdentityProviderRequest\x126\n" +
+	"\bprovider\x18\x01 \x01(\v2\x1a.atoll.v1.IdentityProviderR\bprovider\x12#\n" +
+	"\rclient_secret\x18\x02 \x01(\tR\fclientSecret\"\x1f\n" +
+	"\x1dRemoveIdentityProviderRequest\" \n" +
+	"\x1eRemoveIdentityProviderResponse\"B\n" +
+	"\x10EndLoginsRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\"\x13\n" +
+	"\x11EndLoginsResponse\"\xa7\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x16\n" +
@@ -20982,7 +22048,23 @@ const file_atoll_proto_rawDesc = "" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12)\n" +
 	"\x10default_replicas\x18\a \x01(\x05R\x0fdefaultReplicas\x12\x14\n" +
 	"\x05stale\x18\b \x01(\bR\x05stale\x12.\n" +
-	"\aclasses\x18\t \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\",\n" +
+	"\aclasses\x18\t \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\"C\n" +
+	"\x15GetPermissionsRequest\x12\x14\n" +
+	"\x05calls\x18\x01 \x03(\tR\x05calls\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"y\n" +
+	"\x16GetPermissionsResponse\x12+\n" +
+	"\x05media\x18\x01 \x03(\v2\x15.atoll.v1.PermissionsR\x05media\x12\x14\n" +
+	"\x05calls\x18\x02 \x03(\tR\x05calls\x12\x1c\n" +
+	"\tdirectory\x18\x03 \x01(\tR\tdirectory\"\xa6\x01\n" +
+	"\vPermissions\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05calls\x18\x03 \x03(\tR\x05calls\x12\x1b\n" +
+	"\tread_only\x18\x04 \x01(\tR\breadOnly\x12\x1f\n" +
+	"\vholds_locks\x18\x05 \x01(\bR\n" +
+	"holdsLocks\x12\x1f\n" +
+	"\vobject_lock\x18\x06 \x01(\bR\n" +
+	"objectLock\",\n" +
 	"\x16GetMediumHealthRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xf6\x01\n" +
 	"\x17GetMediumHealthResponse\x12\x16\n" +
@@ -21233,7 +22315,31 @@ const file_atoll_proto_rawDesc = "" +
 	"\x16ListAccessKeysResponse\x12'\n" +
 	"\x04keys\x18\x01 \x03(\v2\x13.atoll.v1.AccessKeyR\x04keys\"(\n" +
 	"\x16RevokeAccessKeyRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id2\xab\t\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"+\n" +
+	"\x15GetBucketRulesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xca\x02\n" +
+	"\vBucketRules\x120\n" +
+	"\x06policy\x18\x01 \x01(\v2\x18.atoll.v1.BucketDocumentR\x06policy\x126\n" +
+	"\tlifecycle\x18\x02 \x01(\v2\x18.atoll.v1.BucketDocumentR\tlifecycle\x12,\n" +
+	"\x04cors\x18\x03 \x01(\v2\x18.atoll.v1.BucketDocumentR\x04cors\x12.\n" +
+	"\x06public\x18\x04 \x03(\v2\x16.atoll.v1.PublicAccessR\x06public\x12%\n" +
+	"\x0epolicy_ignored\x18\x05 \x01(\bR\rpolicyIgnored\x12%\n" +
+	"\x0epolicy_blocked\x18\x06 \x01(\bR\rpolicyBlocked\x12%\n" +
+	"\x0epublic_objects\x18\a \x01(\bR\rpublicObjects\"@\n" +
+	"\x0eBucketDocument\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\tR\brevision\"b\n" +
+	"\fPublicAccess\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
+	"\x05exact\x18\x02 \x01(\bR\x05exact\x12\x12\n" +
+	"\x04list\x18\x03 \x01(\bR\x04list\x12\x10\n" +
+	"\x03acl\x18\x04 \x01(\bR\x03acl\"o\n" +
+	"\x15SetBucketRulesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04part\x18\x02 \x01(\tR\x04part\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\tR\brevision\"\x18\n" +
+	"\x16SetBucketRulesResponse2\xab\t\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
@@ -21344,7 +22450,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"DeleteUser\x12\x1b.atoll.v1.DeleteUserRequest\x1a\x1c.atoll.v1.DeleteUserResponse\x12=\n" +
 	"\fAuthenticate\x12\x1d.atoll.v1.AuthenticateRequest\x1a\x0e.atoll.v1.User\x12J\n" +
-	"\vCertifyUser\x12\x1c.atoll.v1.CertifyUserRequest\x1a\x1d.atoll.v1.CertifyUserResponse2\xc3\x01\n" +
+	"\vCertifyUser\x12\x1c.atoll.v1.CertifyUserRequest\x1a\x1d.atoll.v1.CertifyUserResponse2\xf4\x02\n" +
+	"\rSignOnService\x12W\n" +
+	"\x13GetIdentityProvider\x12$.atoll.v1.GetIdentityProviderRequest\x1a\x1a.atoll.v1.IdentityProvider\x12W\n" +
+	"\x13SetIdentityProvider\x12$.atoll.v1.SetIdentityProviderRequest\x1a\x1a.atoll.v1.IdentityProvider\x12k\n" +
+	"\x16RemoveIdentityProvider\x12'.atoll.v1.RemoveIdentityProviderRequest\x1a(.atoll.v1.RemoveIdentityProviderResponse\x12D\n" +
+	"\tEndLogins\x12\x1a.atoll.v1.EndLoginsRequest\x1a\x1b.atoll.v1.EndLoginsResponse2\xc3\x01\n" +
 	"\vTaskService\x12D\n" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
@@ -21390,7 +22501,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
-	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
+	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xfc\x04\n" +
 	"\x0eInsightService\x12G\n" +
 	"\n" +
 	"GetHistory\x12\x1b.atoll.v1.GetHistoryRequest\x1a\x1c.atoll.v1.GetHistoryResponse\x12\\\n" +
@@ -21399,7 +22510,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fGetMediumHealth\x12 .atoll.v1.GetMediumHealthRequest\x1a!.atoll.v1.GetMediumHealthResponse\x12J\n" +
 	"\vListClients\x12\x1c.atoll.v1.ListClientsRequest\x1a\x1d.atoll.v1.ListClientsResponse\x12A\n" +
 	"\bListKeys\x12\x19.atoll.v1.ListKeysRequest\x1a\x1a.atoll.v1.ListKeysResponse\x12;\n" +
-	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse2\xb5\x02\n" +
+	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse\x12S\n" +
+	"\x0eGetPermissions\x12\x1f.atoll.v1.GetPermissionsRequest\x1a .atoll.v1.GetPermissionsResponse2\xb5\x02\n" +
 	"\x11EncryptionService\x12P\n" +
 	"\rGetEncryption\x12\x1e.atoll.v1.GetEncryptionRequest\x1a\x1f.atoll.v1.GetEncryptionResponse\x12D\n" +
 	"\tRotateKey\x12\x1a.atoll.v1.RotateKeyRequest\x1a\x1b.atoll.v1.RotateKeyResponse\x12G\n" +
@@ -21408,11 +22520,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\rEncryptVolume\x12\x1e.atoll.v1.EncryptVolumeRequest\x1a\x0e.atoll.v1.Task2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
-	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\x82\x02\n" +
+	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\xa1\x03\n" +
 	"\tS3Service\x12V\n" +
 	"\x0fCreateAccessKey\x12 .atoll.v1.CreateAccessKeyRequest\x1a!.atoll.v1.CreateAccessKeyResponse\x12S\n" +
 	"\x0eListAccessKeys\x12\x1f.atoll.v1.ListAccessKeysRequest\x1a .atoll.v1.ListAccessKeysResponse\x12H\n" +
-	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKeyB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
+	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKey\x12H\n" +
+	"\x0eGetBucketRules\x12\x1f.atoll.v1.GetBucketRulesRequest\x1a\x15.atoll.v1.BucketRules\x12S\n" +
+	"\x0eSetBucketRules\x12\x1f.atoll.v1.SetBucketRulesRequest\x1a .atoll.v1.SetBucketRulesResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
 
 var (
 	file_atoll_proto_rawDescOnce sync.Once
@@ -21426,7 +22540,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 301)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 318)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -21609,223 +22723,240 @@ var file_atoll_proto_goTypes = []any{
 	(*PurgeTrashRequest)(nil),               // 178: atoll.v1.PurgeTrashRequest
 	(*PurgeTrashResponse)(nil),              // 179: atoll.v1.PurgeTrashResponse
 	(*User)(nil),                            // 180: atoll.v1.User
-	(*CreateUserRequest)(nil),               // 181: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),                // 182: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 183: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),               // 184: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),             // 185: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),              // 186: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),             // 187: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),               // 188: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),              // 189: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                            // 190: atoll.v1.Task
-	(*ListTasksRequest)(nil),                // 191: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 192: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),                  // 193: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),               // 194: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                          // 195: atoll.v1.Remote
-	(*CopyState)(nil),                       // 196: atoll.v1.CopyState
-	(*RemoteSummary)(nil),                   // 197: atoll.v1.RemoteSummary
-	(*Copy)(nil),                            // 198: atoll.v1.Copy
-	(*RemoteWork)(nil),                      // 199: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),                     // 200: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),                 // 201: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),                // 202: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),              // 203: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),             // 204: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),              // 205: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),             // 206: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),            // 207: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),             // 208: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),            // 209: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),             // 210: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),        // 211: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                      // 212: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),                // 213: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),            // 214: atoll.v1.SetRemoteRuleRequest
-	(*ListExpiringCopiesRequest)(nil),       // 215: atoll.v1.ListExpiringCopiesRequest
-	(*SetRemoteRuleResponse)(nil),           // 216: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),         // 217: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),         // 218: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),        // 219: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),          // 220: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),         // 221: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),               // 222: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 223: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),                     // 224: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),           // 225: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),                     // 226: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                       // 227: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),             // 228: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),        // 229: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),              // 230: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),                    // 231: atoll.v1.MountRequest
-	(*MountInfo)(nil),                       // 232: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),                  // 233: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),                 // 234: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),               // 235: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),              // 236: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),               // 237: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),              // 238: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),                    // 239: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),               // 240: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),        // 241: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil),       // 242: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),              // 243: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),             // 244: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),          // 245: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 246: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 247: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 248: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 249: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 250: atoll.v1.Client
-	(*Mirror)(nil),                          // 251: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 252: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 253: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 254: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 255: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 256: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 257: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 258: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 259: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 260: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 261: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 262: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 263: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 264: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 265: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 266: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 267: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 268: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 269: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 270: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 271: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 272: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 273: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 274: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 275: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 276: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 277: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 278: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 279: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 280: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 281: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 282: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 283: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 284: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 285: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 286: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 287: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 288: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 289: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 290: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 291: atoll.v1.RevokeAccessKeyRequest
-	nil,                                     // 292: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 293: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 294: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 295: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 296: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 297: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 298: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 299: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 300: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 301: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 302: google.protobuf.Timestamp
+	(*SignOnAccount)(nil),                   // 181: atoll.v1.SignOnAccount
+	(*IdentityProvider)(nil),                // 182: atoll.v1.IdentityProvider
+	(*GetIdentityProviderRequest)(nil),      // 183: atoll.v1.GetIdentityProviderRequest
+	(*SetIdentityProviderRequest)(nil),      // 184: atoll.v1.SetIdentityProviderRequest
+	(*RemoveIdentityProviderRequest)(nil),   // 185: atoll.v1.RemoveIdentityProviderRequest
+	(*RemoveIdentityProviderResponse)(nil),  // 186: atoll.v1.RemoveIdentityProviderResponse
+	(*EndLoginsRequest)(nil),                // 187: atoll.v1.EndLoginsRequest
+	(*EndLoginsResponse)(nil),               // 188: atoll.v1.EndLoginsResponse
+	(*CreateUserRequest)(nil),               // 189: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 190: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 191: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 192: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 193: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 194: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 195: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 196: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 197: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 198: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 199: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 200: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 201: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 202: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 203: atoll.v1.Remote
+	(*CopyState)(nil),                       // 204: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 205: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 206: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 207: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 208: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 209: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 210: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 211: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 212: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 213: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 214: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 215: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 216: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 217: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 218: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 219: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 220: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 221: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 222: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 223: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 224: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 225: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 226: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 227: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 228: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 229: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 230: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 231: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 232: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 233: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 234: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 235: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 236: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 237: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 238: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 239: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 240: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 241: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 242: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 243: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 244: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 245: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 246: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 247: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 248: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 249: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 250: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 251: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 252: atoll.v1.GetCapacityResponse
+	(*GetPermissionsRequest)(nil),           // 253: atoll.v1.GetPermissionsRequest
+	(*GetPermissionsResponse)(nil),          // 254: atoll.v1.GetPermissionsResponse
+	(*Permissions)(nil),                     // 255: atoll.v1.Permissions
+	(*GetMediumHealthRequest)(nil),          // 256: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 257: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 258: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 259: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 260: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 261: atoll.v1.Client
+	(*Mirror)(nil),                          // 262: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 263: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 264: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 265: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 266: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 267: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 268: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 269: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 270: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 271: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 272: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 273: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 274: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 275: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 276: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 277: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 278: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 279: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 280: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 281: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 282: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 283: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 284: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 285: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 286: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 287: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 288: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 289: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 290: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 291: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 292: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 293: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 294: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 295: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 296: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 297: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 298: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 299: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 300: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 301: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 302: atoll.v1.RevokeAccessKeyRequest
+	(*GetBucketRulesRequest)(nil),           // 303: atoll.v1.GetBucketRulesRequest
+	(*BucketRules)(nil),                     // 304: atoll.v1.BucketRules
+	(*BucketDocument)(nil),                  // 305: atoll.v1.BucketDocument
+	(*PublicAccess)(nil),                    // 306: atoll.v1.PublicAccess
+	(*SetBucketRulesRequest)(nil),           // 307: atoll.v1.SetBucketRulesRequest
+	(*SetBucketRulesResponse)(nil),          // 308: atoll.v1.SetBucketRulesResponse
+	nil,                                     // 309: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 310: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 311: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 312: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 313: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 314: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 315: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 316: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 317: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 318: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 319: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	301, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	302, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	318, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	319, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	32,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	302, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	319, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	28,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	29,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	30,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	27,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	197, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	213, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	205, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	221, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	27,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	31,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	27,  // 15: atoll.v1.ResumeDeletionResponse.problems:type_name -> atoll.v1.Problem
 	24,  // 16: atoll.v1.ResumeDeletionResponse.due:type_name -> atoll.v1.DueDeletion
-	302, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
+	319, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
 	27,  // 18: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	301, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	302, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	302, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	318, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	319, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	319, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	35,  // 22: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	301, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	302, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	318, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	319, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	36,  // 25: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	43,  // 26: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	49,  // 27: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	301, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	318, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	56,  // 29: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	301, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	302, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	318, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	319, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	63,  // 32: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	78,  // 33: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	74,  // 34: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	302, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	302, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	301, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	302, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	302, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	319, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	319, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	318, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	319, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	319, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	82,  // 40: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	302, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	302, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	302, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	302, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	302, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	319, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	319, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	319, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	319, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	319, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	91,  // 46: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	93,  // 47: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	92,  // 48: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	301, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	301, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	302, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	292, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	318, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	318, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	319, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	309, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	168, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	302, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	319, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	95,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	196, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	301, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	302, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
-	301, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
-	302, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	204, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	318, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	319, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	318, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	319, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	95,  // 61: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	95,  // 62: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	293, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	310, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	168, // 64: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	301, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	301, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	318, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	318, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
 	94,  // 67: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	94,  // 68: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	302, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	294, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	302, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
-	295, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	319, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	319, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	311, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	319, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	312, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	122, // 74: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	123, // 75: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	122, // 76: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	302, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	319, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
 	122, // 78: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	122, // 79: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	122, // 80: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	296, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	313, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	140, // 82: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	144, // 83: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	143, // 84: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	301, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
-	301, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
-	297, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	302, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	298, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	318, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	318, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	314, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	319, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	315, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	154, // 90: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
 	162, // 91: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	299, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	316, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	169, // 93: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	169, // 94: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	169, // 95: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -21833,398 +22964,422 @@ var file_atoll_proto_depIdxs = []int32{
 	169, // 97: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	169, // 98: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	168, // 99: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	302, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	302, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	302, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	302, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
-	302, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	319, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	319, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	319, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	319, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	319, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	173, // 105: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	302, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	302, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	180, // 108: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	301, // 109: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	302, // 110: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 111: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	302, // 112: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	199, // 113: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	190, // 114: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	224, // 115: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	302, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	302, // 117: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
-	302, // 118: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	302, // 119: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	301, // 120: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	196, // 121: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	302, // 122: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	302, // 123: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	302, // 124: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
-	302, // 125: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
-	226, // 126: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 127: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	190, // 128: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	201, // 129: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	302, // 130: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	195, // 131: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 132: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 133: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	197, // 134: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	196, // 135: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	301, // 136: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	302, // 137: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	301, // 138: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 139: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
-	302, // 140: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
-	301, // 141: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 142: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
-	214, // 143: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	211, // 144: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	212, // 145: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	212, // 146: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	213, // 147: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	198, // 148: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	198, // 149: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	301, // 150: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	302, // 151: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	301, // 152: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	227, // 153: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	302, // 154: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	301, // 155: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	232, // 156: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	301, // 157: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	302, // 158: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	302, // 159: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	301, // 160: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	239, // 161: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	302, // 162: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	240, // 163: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	240, // 164: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	240, // 165: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	240, // 166: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	240, // 167: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	302, // 168: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 169: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	27,  // 170: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	247, // 171: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	250, // 172: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	302, // 173: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	301, // 174: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	302, // 175: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 176: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	301, // 177: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 178: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	301, // 179: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 180: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	301, // 181: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 182: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	266, // 183: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	300, // 184: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	301, // 185: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	302, // 186: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	266, // 187: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	144, // 188: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	275, // 189: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	302, // 190: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	278, // 191: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	302, // 192: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	278, // 193: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	281, // 194: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	302, // 195: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	281, // 196: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	301, // 197: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	302, // 198: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	302, // 199: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	301, // 200: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	286, // 201: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	286, // 202: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 203: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 204: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 205: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 206: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 207: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 208: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 209: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 210: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 211: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 212: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 213: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 214: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 215: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 216: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 217: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 218: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 219: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 220: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 221: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 222: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 223: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 224: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 225: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 226: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 227: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 228: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 229: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 230: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 231: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 232: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 233: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 234: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 235: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 236: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 237: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	106, // 238: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	112, // 239: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	116, // 240: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	113, // 241: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	117, // 242: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	118, // 243: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	120, // 244: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	107, // 245: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	108, // 246: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	109, // 247: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	111, // 248: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	96,  // 249: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	98,  // 250: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	100, // 251: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	102, // 252: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	104, // 253: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 254: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	123, // 255: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	125, // 256: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	127, // 257: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	128, // 258: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	130, // 259: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	131, // 260: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	133, // 261: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	134, // 262: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	136, // 263: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	137, // 264: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	138, // 265: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	141, // 266: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	145, // 267: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	147, // 268: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	149, // 269: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	150, // 270: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	152, // 271: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	155, // 272: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	156, // 273: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	158, // 274: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	160, // 275: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	161, // 276: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	166, // 277: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	163, // 278: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	164, // 279: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	167, // 280: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	172, // 281: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	170, // 282: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	174, // 283: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	175, // 284: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	177, // 285: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	178, // 286: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	181, // 287: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	182, // 288: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	184, // 289: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	188, // 290: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	185, // 291: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	186, // 292: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	191, // 293: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	193, // 294: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	194, // 295: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	202, // 296: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	203, // 297: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	205, // 298: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	207, // 299: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	208, // 300: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	210, // 301: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	211, // 302: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	215, // 303: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	214, // 304: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	217, // 305: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	218, // 306: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	220, // 307: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	222, // 308: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	228, // 309: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	225, // 310: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	229, // 311: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	230, // 312: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	231, // 313: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	233, // 314: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	235, // 315: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	252, // 316: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	253, // 317: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	255, // 318: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	256, // 319: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	257, // 320: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	258, // 321: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	259, // 322: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	261, // 323: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	263, // 324: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	267, // 325: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	269, // 326: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	271, // 327: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	273, // 328: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	237, // 329: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	241, // 330: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	243, // 331: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	245, // 332: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	248, // 333: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	276, // 334: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	279, // 335: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 336: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 337: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 338: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 339: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	282, // 340: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	284, // 341: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	287, // 342: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	289, // 343: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	291, // 344: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 345: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 346: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 347: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 348: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 349: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 350: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 351: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 352: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 353: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 354: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 355: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 356: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 357: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 358: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 359: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 360: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 361: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 362: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 363: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 364: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 365: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 366: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 367: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 368: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 369: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 370: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 371: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 372: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 373: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 374: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 375: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 376: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 377: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 378: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 379: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 380: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	115, // 381: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 382: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	114, // 383: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 384: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	119, // 385: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	121, // 386: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 387: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	94,  // 388: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	110, // 389: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 390: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	97,  // 391: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	99,  // 392: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	101, // 393: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	103, // 394: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	105, // 395: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 396: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	124, // 397: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	126, // 398: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	124, // 399: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	129, // 400: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	122, // 401: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	132, // 402: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	122, // 403: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	135, // 404: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 405: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	190, // 406: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	139, // 407: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	142, // 408: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	146, // 409: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	148, // 410: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	122, // 411: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	151, // 412: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	153, // 413: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	154, // 414: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	157, // 415: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	159, // 416: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	154, // 417: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	154, // 418: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	154, // 419: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	162, // 420: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	165, // 421: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	154, // 422: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	168, // 423: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	171, // 424: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	173, // 425: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	176, // 426: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	154, // 427: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	179, // 428: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	180, // 429: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	183, // 430: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	180, // 431: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	189, // 432: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	180, // 433: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	187, // 434: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	192, // 435: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	190, // 436: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	190, // 437: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	195, // 438: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	204, // 439: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	206, // 440: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	195, // 441: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	209, // 442: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	200, // 443: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	196, // 444: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	223, // 445: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	216, // 446: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	212, // 447: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	219, // 448: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	221, // 449: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	223, // 450: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	200, // 451: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	224, // 452: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	200, // 453: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	200, // 454: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	232, // 455: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	234, // 456: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	236, // 457: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	251, // 458: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	254, // 459: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	251, // 460: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	251, // 461: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	251, // 462: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	251, // 463: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	260, // 464: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	262, // 465: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	264, // 466: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	268, // 467: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	270, // 468: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	272, // 469: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	274, // 470: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	238, // 471: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	242, // 472: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	244, // 473: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	246, // 474: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	249, // 475: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	277, // 476: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	280, // 477: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 478: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 479: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 480: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	190, // 481: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	283, // 482: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	285, // 483: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // 484: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	290, // 485: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	286, // 486: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	345, // [345:487] is the sub-list for method output_type
-	203, // [203:345] is the sub-list for method input_type
-	203, // [203:203] is the sub-list for extension type_name
-	203, // [203:203] is the sub-list for extension extendee
-	0,   // [0:203] is the sub-list for field type_name
+	319, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	319, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	181, // 108: atoll.v1.User.sign_on:type_name -> atoll.v1.SignOnAccount
+	318, // 109: atoll.v1.IdentityProvider.recheck:type_name -> google.protobuf.Duration
+	318, // 110: atoll.v1.IdentityProvider.grace:type_name -> google.protobuf.Duration
+	318, // 111: atoll.v1.IdentityProvider.login_life:type_name -> google.protobuf.Duration
+	182, // 112: atoll.v1.SetIdentityProviderRequest.provider:type_name -> atoll.v1.IdentityProvider
+	180, // 113: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	318, // 114: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	319, // 115: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	319, // 116: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	319, // 117: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	207, // 118: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	198, // 119: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	232, // 120: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	319, // 121: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	319, // 122: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
+	319, // 123: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	319, // 124: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	318, // 125: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	204, // 126: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	319, // 127: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	319, // 128: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	319, // 129: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
+	319, // 130: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
+	234, // 131: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 132: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	198, // 133: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	209, // 134: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	319, // 135: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	203, // 136: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	203, // 137: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	203, // 138: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	205, // 139: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	204, // 140: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	318, // 141: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	319, // 142: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	318, // 143: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	318, // 144: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
+	319, // 145: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
+	318, // 146: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	318, // 147: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
+	222, // 148: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	219, // 149: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	220, // 150: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	220, // 151: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	221, // 152: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	206, // 153: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	206, // 154: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	318, // 155: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	319, // 156: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	318, // 157: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	235, // 158: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	319, // 159: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	318, // 160: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	240, // 161: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	318, // 162: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	319, // 163: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	319, // 164: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	318, // 165: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	247, // 166: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	319, // 167: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	248, // 168: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	248, // 169: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	248, // 170: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	248, // 171: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	248, // 172: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	319, // 173: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 174: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	255, // 175: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
+	27,  // 176: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	258, // 177: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	261, // 178: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	319, // 179: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	318, // 180: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	319, // 181: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 182: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	318, // 183: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	262, // 184: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	318, // 185: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	262, // 186: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	318, // 187: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	276, // 188: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	277, // 189: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	317, // 190: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	318, // 191: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	319, // 192: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	277, // 193: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	144, // 194: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	286, // 195: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	319, // 196: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	289, // 197: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	319, // 198: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	289, // 199: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	292, // 200: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	319, // 201: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	292, // 202: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	318, // 203: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	319, // 204: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	319, // 205: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	318, // 206: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	297, // 207: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	297, // 208: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	305, // 209: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
+	305, // 210: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
+	305, // 211: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
+	306, // 212: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
+	18,  // 213: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 214: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 215: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 216: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 217: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 218: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 219: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 220: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 221: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 222: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 223: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 224: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 225: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 226: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 227: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 228: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 229: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 230: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 231: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 232: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 233: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 234: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 235: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 236: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 237: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 238: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 239: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 240: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 241: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 242: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 243: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 244: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 245: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 246: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 247: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	106, // 248: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	112, // 249: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	116, // 250: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	113, // 251: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	117, // 252: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	118, // 253: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	120, // 254: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	107, // 255: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	108, // 256: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	109, // 257: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	111, // 258: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	96,  // 259: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	98,  // 260: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	100, // 261: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	102, // 262: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	104, // 263: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 264: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	123, // 265: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	125, // 266: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	127, // 267: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	128, // 268: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	130, // 269: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	131, // 270: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	133, // 271: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	134, // 272: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	136, // 273: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	137, // 274: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	138, // 275: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	141, // 276: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	145, // 277: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	147, // 278: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	149, // 279: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	150, // 280: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	152, // 281: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	155, // 282: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	156, // 283: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	158, // 284: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	160, // 285: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	161, // 286: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	166, // 287: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	163, // 288: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	164, // 289: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	167, // 290: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	172, // 291: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	170, // 292: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	174, // 293: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	175, // 294: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	177, // 295: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	178, // 296: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	189, // 297: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	190, // 298: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	192, // 299: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	196, // 300: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	193, // 301: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	194, // 302: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	183, // 303: atoll.v1.SignOnService.GetIdentityProvider:input_type -> atoll.v1.GetIdentityProviderRequest
+	184, // 304: atoll.v1.SignOnService.SetIdentityProvider:input_type -> atoll.v1.SetIdentityProviderRequest
+	185, // 305: atoll.v1.SignOnService.RemoveIdentityProvider:input_type -> atoll.v1.RemoveIdentityProviderRequest
+	187, // 306: atoll.v1.SignOnService.EndLogins:input_type -> atoll.v1.EndLoginsRequest
+	199, // 307: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	201, // 308: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	202, // 309: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	210, // 310: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	211, // 311: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	213, // 312: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	215, // 313: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	216, // 314: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	218, // 315: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	219, // 316: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	223, // 317: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	222, // 318: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	225, // 319: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	226, // 320: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	228, // 321: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	230, // 322: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	236, // 323: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	233, // 324: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	237, // 325: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	238, // 326: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	239, // 327: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	241, // 328: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	243, // 329: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	263, // 330: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	264, // 331: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	266, // 332: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	267, // 333: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	268, // 334: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	269, // 335: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	270, // 336: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	272, // 337: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	274, // 338: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	278, // 339: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	280, // 340: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	282, // 341: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	284, // 342: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	245, // 343: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	249, // 344: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	251, // 345: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	256, // 346: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	259, // 347: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	287, // 348: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	290, // 349: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	253, // 350: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
+	9,   // 351: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 352: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 353: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 354: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	293, // 355: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	295, // 356: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	298, // 357: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	300, // 358: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	302, // 359: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	303, // 360: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
+	307, // 361: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
+	19,  // 362: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 363: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 364: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 365: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 366: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 367: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 368: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 369: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 370: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 371: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 372: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 373: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 374: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 375: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 376: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 377: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 378: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 379: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 380: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 381: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 382: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 383: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 384: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 385: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 386: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 387: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 388: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 389: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 390: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 391: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 392: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 393: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 394: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 395: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 396: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 397: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	115, // 398: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 399: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	114, // 400: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 401: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	119, // 402: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	121, // 403: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 404: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	94,  // 405: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	110, // 406: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 407: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	97,  // 408: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	99,  // 409: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	101, // 410: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	103, // 411: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	105, // 412: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 413: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	124, // 414: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	126, // 415: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	124, // 416: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	129, // 417: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	122, // 418: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	132, // 419: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	122, // 420: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	135, // 421: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 422: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	198, // 423: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	139, // 424: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	142, // 425: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	146, // 426: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	148, // 427: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	122, // 428: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	151, // 429: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	153, // 430: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	154, // 431: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	157, // 432: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	159, // 433: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	154, // 434: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	154, // 435: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	154, // 436: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	162, // 437: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	165, // 438: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	154, // 439: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	168, // 440: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	171, // 441: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	173, // 442: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	176, // 443: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	154, // 444: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	179, // 445: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	180, // 446: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	191, // 447: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	180, // 448: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	197, // 449: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	180, // 450: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	195, // 451: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	182, // 452: atoll.v1.SignOnService.GetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	182, // 453: atoll.v1.SignOnService.SetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	186, // 454: atoll.v1.SignOnService.RemoveIdentityProvider:output_type -> atoll.v1.RemoveIdentityProviderResponse
+	188, // 455: atoll.v1.SignOnService.EndLogins:output_type -> atoll.v1.EndLoginsResponse
+	200, // 456: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	198, // 457: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	198, // 458: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	203, // 459: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	212, // 460: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	214, // 461: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	203, // 462: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	217, // 463: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	208, // 464: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	204, // 465: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	231, // 466: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	224, // 467: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	220, // 468: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	227, // 469: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	229, // 470: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	231, // 471: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	208, // 472: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	232, // 473: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	208, // 474: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	208, // 475: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	240, // 476: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	242, // 477: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	244, // 478: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	262, // 479: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	265, // 480: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	262, // 481: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	262, // 482: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	262, // 483: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	262, // 484: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	271, // 485: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	273, // 486: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	275, // 487: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	279, // 488: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	281, // 489: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	283, // 490: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	285, // 491: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	246, // 492: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	250, // 493: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	252, // 494: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	257, // 495: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	260, // 496: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	288, // 497: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	291, // 498: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	254, // 499: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
+	10,  // 500: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 501: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 502: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	198, // 503: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	294, // 504: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	296, // 505: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	299, // 506: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	301, // 507: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	297, // 508: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	304, // 509: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
+	308, // 510: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
+	362, // [362:511] is the sub-list for method output_type
+	213, // [213:362] is the sub-list for method input_type
+	213, // [213:213] is the sub-list for extension type_name
+	213, // [213:213] is the sub-list for extension extendee
+	0,   // [0:213] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -22241,19 +23396,19 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[130].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[145].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[154].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[217].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[192].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[225].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[246].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[233].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[257].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   301,
+			NumMessages:   318,
 			NumExtensions: 0,
-			NumServices:   16,
+			NumServices:   17,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,
