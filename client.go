@@ -131,6 +131,7 @@ type VolumeInfo struct {
 	ColdAfter        time.Duration
 	MinReplicas      int
 	Exclusive        bool
+	Compress         bool
 }
 
 func volumeInfo(v *atollv1.Volume) VolumeInfo {
@@ -138,7 +139,7 @@ func volumeInfo(v *atollv1.Volume) VolumeInfo {
 		Name: v.Name, Size: v.SizeBytes, Replicas: int(v.Replicas), Cache: v.Cache, Owner: v.Owner, Description: v.Description,
 		Created: v.Created.AsTime(), Parent: v.Parent, Versions: int(v.GetVersions()), Last: v.GetLast(), Release: v.GetRelease(),
 		URLs: v.Urls, Properties: v.Properties, Class: v.DiskClass, ColdClass: v.ColdClass, ColdAfter: v.ColdAfter.AsDuration(),
-		MinReplicas: int(v.MinReplicas), Exclusive: v.Exclusive,
+		MinReplicas: int(v.MinReplicas), Exclusive: v.Exclusive, Compress: v.Compress,
 	}
 }
 
@@ -156,6 +157,12 @@ func (c *Client) SetExclusive(ctx context.Context, name string, exclusive bool) 
 	return err
 }
 
+// SetCompress changes CreateOptions.Compress of a volume or file system. Turning it off expands nothing by itself.
+func (c *Client) SetCompress(ctx context.Context, name string, compress bool) error {
+	_, err := c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Compress: &compress})
+	return err
+}
+
 // CreateOptions are what a new volume may have.
 type CreateOptions struct {
 	Replicas    int    // copies; 0 is the cluster's default
@@ -166,7 +173,8 @@ type CreateOptions struct {
 
 	Class     string        // Class is the disk class that takes the writes, or empty for any.
 	ColdClass string        // ColdClass is the disk class that takes sealed data, or empty for none.
-	ColdAfter time.Duration // Sealed data goes to ColdClass at this age.
+	ColdAfter time.Duration // Sealed data goes to ColdClass, and is compressed, at this age.
+	Compress  bool          // Sealed data is compressed in the background.
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
 
@@ -183,7 +191,7 @@ func (c *Client) Create(ctx context.Context, name string, size int64, o *CreateO
 	resp, err := c.api.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{
 		Name: name, SizeBytes: size, Replicas: int32(o.Replicas), Cache: o.Cache, Description: o.Description,
 		Owner: o.Owner, Properties: o.Properties, DiskClass: o.Class, ColdClass: o.ColdClass, ColdAfter: durationpb.New(o.ColdAfter),
-		MinReplicas: int32(o.MinReplicas), Exclusive: o.Exclusive,
+		MinReplicas: int32(o.MinReplicas), Exclusive: o.Exclusive, Compress: o.Compress,
 	})
 	if err != nil {
 		return VolumeInfo{}, err

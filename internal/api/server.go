@@ -48,6 +48,7 @@ type Backend interface {
 	LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
+	EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
 	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
 	SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
@@ -316,6 +317,8 @@ func limitOf(procedure string) time.Duration {
 	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
 		return Unbounded
 	case atollv1connect.ClusterServiceListLossesProcedure, atollv1connect.ClusterServiceSetNodeProcedure: // They may read all manifests.
+		return longCall
+	case atollv1connect.VolumeServiceEstimateCompressionProcedure: // It makes a thousand scattered reads.
 		return longCall
 	case atollv1connect.ClusterServiceResumeDeletionProcedure: // A dry run lists all stores.
 		return longCall

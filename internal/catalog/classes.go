@@ -31,11 +31,12 @@ func CheckClass(name string) error {
 	return nil
 }
 
-// Classes says on which classes of disks a medium's data is kept.
+// Classes says on which classes of disks a medium's data is kept, and whether its sealed data is compressed.
 type Classes struct {
 	Class     string        `json:"class,omitempty"`     // Class takes new writes and the page map. Empty means any node.
 	ColdClass string        `json:"coldClass,omitempty"` // ColdClass takes sealed data. Empty means that it stays.
-	ColdAfter time.Duration `json:"coldAfter,omitempty"` // Sealed data goes to ColdClass at this age.
+	ColdAfter time.Duration `json:"coldAfter,omitempty"` // Sealed data goes to ColdClass, and is compressed, at this age.
+	Compress  bool          `json:"compress,omitempty"`
 }
 
 // Check returns ErrInvalid for a bad name, age or combination.
@@ -48,33 +49,45 @@ func (c Classes) Check() error {
 	switch {
 	case c.ColdAfter < 0:
 		return fmt.Errorf("age %v for the cold class: want 0 or more: %w", c.ColdAfter, atoll.ErrInvalid)
-	case c.ColdAfter > 0 && c.ColdClass == "":
-		return fmt.Errorf("an age for cold data needs a cold class: %w", atoll.ErrInvalid)
+	case c.ColdAfter > 0 && !c.Cools():
+		return fmt.Errorf("an age for cold data needs a cold class or compression: %w", atoll.ErrInvalid)
 	case c.ColdClass != "" && c.ColdClass == c.Class:
 		return fmt.Errorf("the class and the cold class are both %s: want different ones: %w", c.Class, atoll.ErrInvalid)
 	}
 	return nil
 }
 
-// HasClasses reports whether the medium asks for any class.
+// HasClasses reports whether the medium asks for any class, or for compression.
 func (c Classes) HasClasses() bool { return c != Classes{} }
+
+// Cools reports whether sealed data is treated differently from the age ColdAfter on.
+func (c Classes) Cools() bool { return c.ColdClass != "" || c.Compress }
 
 // ShardClass returns the class that takes coded segments, or "" for any.
 func (c Classes) ShardClass() string { return cmp.Or(c.ColdClass, c.Class) }
 
 // SealedCode returns the code in which sealed data is kept, or zero if it stays in the log's replicas.
-// N replicas on a cold class are the code 1+(N-1), whose shards each hold all the data.
+// N replicas that are compressed or on a cold class are the code 1+(N-1), whose shards each hold all the data.
 func (p Policy) SealedCode() Code {
-	if !p.IsCoded() && p.ColdClass != "" && p.Replicas > 1 {
+	if !p.IsCoded() && p.Cools() && p.Replicas > 1 {
 		return Code{1, p.Replicas - 1}
 	}
 	return p.Code()
+}
+
+// NeedsShards reports whether all sealed data is to be coded, whether or not it compresses.
+func (p Policy) NeedsShards() bool {
+	p.Compress = false
+	return p.SealedCode().Data > 0
 }
 
 // CheckClasses is Classes.Check, and also refuses classes that do not suit the redundancy.
 func (p Policy) CheckClasses() error {
 	if p.ColdClass != "" && p.SealedCode() == (Code{}) {
 		return fmt.Errorf("a cold class needs at least 2 replicas, or ec=K+M: %w", atoll.ErrInvalid)
+	}
+	if p.Compress && p.SealedCode() == (Code{}) {
+		return fmt.Errorf("compression needs at least 2 replicas, or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	return p.Classes.Check()
 }

@@ -17,6 +17,8 @@ type Summary struct {
 	Copysets []CopysetUse `json:"copysets,omitzero"`
 
 	Classes ClassSummary `json:"classes,omitzero"` // Classes is zero for a medium that asks for no disk class.
+
+	Compression CompressionSummary `json:"compression,omitzero"`
 }
 
 // MaxSummaryCopysets bounds Summary.Copysets. A medium on more copysets leaves them unknown.
@@ -38,3 +40,14 @@ type ClassSummary struct {
 	Due       time.Time `json:"due,omitzero"`        // No more data reaches its age before Due, which is zero if none is waiting.
 	Layout    uint32    `json:"layout"`              // The figures were counted at this State.ClassLayout.
 }
+
+// CompressionSummary says what compression has made of a medium's own data, in bytes of one replica.
+type CompressionSummary struct {
+	Plain   int64 `json:"plain,omitempty"`   // Plain is the size of the live data in compressed segments.
+	Stored  int64 `json:"stored,omitempty"`  // Those segments take so much, with their indexes, padding and garbage.
+	Waiting int64 `json:"waiting,omitempty"` // This data has not been tried yet.
+	Skipped int64 `json:"skipped,omitempty"` // This data was not worth compressing.
+}
+
+// Saved returns how many bytes compression saves.
+func (s CompressionSummary) Saved() int64 { return max(s.Plain-s.Stored, 0) }

@@ -15,13 +15,15 @@ const (
 	cacheItemBytes = 200
 )
 
-// Cache holds decoded remaps, manifests and parts of segment tables for all media, clones and views of a process.
-// A stored record never changes, so nothing is ever invalidated. Cache implements budget.Cache.
+// Cache holds decoded remaps, manifests, pages of lengths and parts of segment tables for all media, clones and views of a
+// process. A stored record never changes, so nothing is ever invalidated. Cache implements budget.Cache.
 type Cache struct {
 	mu          sync.Mutex
 	used, limit int64
 	items       map[cacheKey]*list.Element
 	recent      list.List // Its values are cacheItems, the least recently used last.
+
+	codec func() *blockCodec // It makes the codec when that is first needed.
 }
 
 type cacheKey struct {
@@ -40,7 +42,7 @@ type cacheable interface{ memory() int }
 
 // NewCache returns an empty cache of 64 MiB.
 func NewCache() *Cache {
-	return &Cache{limit: defaultCacheBytes, items: map[cacheKey]*list.Element{}}
+	return &Cache{limit: defaultCacheBytes, items: map[cacheKey]*list.Element{}, codec: sync.OnceValue(newBlockCodec)}
 }
 
 // Used returns how many bytes the cache holds.

@@ -42,6 +42,9 @@ type routing struct {
 	aged   atoll.Ordinal // The data of segments below this ordinal belongs on the cold class.
 	early  bool          // Space is short, so age does not count.
 
+	compress bool // New coded segments are compressed.
+	room     Room // It is known only if segments may be compressed.
+
 	takesReplicas bool // The class can take existing data as replicas.
 	takesShards   bool // The class for shards can take more data.
 	compactsCoded bool // It can at least replace a coded segment by a smaller one.
@@ -50,6 +53,10 @@ type routing struct {
 func (m *Medium) routing() routing {
 	p, nodes := m.Info().Policy, m.opts.Nodes
 	r := routing{m: m, st: m.opts.Catalog.State(), policy: p, code: p.SealedCode(), takesReplicas: true, takesShards: true, compactsCoded: true}
+	r.compress = compresses(p, r.st)
+	if m.table.hasCompression.Load() {
+		r.room = m.nodeRoom()
+	}
 	if !p.HasClasses() {
 		return r
 	}
@@ -107,10 +114,12 @@ func (t *table) hasData(o atoll.Ordinal) bool { return !t.onlyIndex[o] && t.hold
 // belongsCoded reports whether what lives in a segment belongs in a coded one.
 func (r *routing) belongsCoded(o atoll.Ordinal, s *slot) bool {
 	switch {
-	case r.code.Data == 0 || r.policy.ColdClass == "":
+	case r.code.Data == 0 || !r.policy.Cools():
 		return r.code.Data != 0
 	case s.code().Data != 0:
-		return r.code.Data > 1 || s.length <= longestCopy
+		return r.code.Data > 1 || s.length <= longestCopy || r.compress && s.space() <= longestCopy
+	case !r.policy.NeedsShards() && !r.untried(o, s):
+		return false
 	}
 	return o < r.aged && r.m.table.hasData(o)
 }
@@ -186,13 +195,13 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 		return out
 	}
 	r, u, written := m.routing(), m.uncoded(), m.tails()
-	cools, waits := r.policy.ColdClass != "", false
+	cold, waits, due := r.policy.ColdClass != "", false, false
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	usual := m.usual()
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
-		length := s.length
+		length := s.space()
 		if st == stateOpen {
 			length = written[o]
 		} else if _, movable := m.judge(o, s, usual); st != stateLive || !movable && m.before(&m.mu.man.Mark, lane, o) {
@@ -200,23 +209,27 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 		}
 		off, _ := r.offClass(o, s)
 		coded := s.code().Data != 0
-		otherCode := coded && s.code() != r.code
 		switch {
-		case off || r.mustMove(o, s) || otherCode:
+		case off || r.mustMove(o, s) || r.wrongCode(s):
 			out.Misplaced += length.Bytes()
-		case !cools || length == 0:
+		case !r.policy.Cools() || length == 0:
 		case coded:
-			out.Cold += length.Bytes()
+			due = due || r.untried(o, s) && u.worth()
+			if cold {
+				out.Cold += length.Bytes()
+			}
 		case st == stateOpen || !r.belongsCoded(o, s):
-			waits = waits || m.table.hasData(o)
-		case u.worth():
+			waits = waits || m.table.hasData(o) && (r.policy.NeedsShards() || r.untried(o, s))
+		case u.worth() && cold:
 			out.Misplaced += length.Bytes()
+		case u.worth():
+			due = true
 		}
 	})
 	out.Layout = r.st.ClassLayout()
-	if waits {
+	if waits || due {
 		out.Due = m.knownAges().next
-		if out.Due.IsZero() {
+		if out.Due.IsZero() || due {
 			out.Due = time.Now().UTC()
 		}
 	}
@@ -292,9 +305,9 @@ func (m *Medium) lastWrite(ctx context.Context, s catalog.Sealed) (at time.Time,
 	return at, err
 }
 
-// splitIndex separates the runs of the kind's map and index from those of its data, if the former stay on another class.
+// splitIndex separates the runs of the kind's map and index from those of its data, if the former stay on another class, or plain.
 func (m *Medium) splitIndex(c Cargo) (data, pages []Run) {
-	if m.Info().Policy.ColdClass == "" {
+	if !m.Info().Policy.Cools() {
 		return c.Live, nil
 	}
 	for _, r := range c.Live {
@@ -327,11 +340,12 @@ type thresholds struct {
 	r           routing
 	first, cold float64
 	coldUrgent  bool // The cold class is short of space.
+	classes     bool // The medium shares disk classes.
 }
 
 func (m *Medium) thresholds() thresholds {
 	cold := m.coldPressure()
-	return thresholds{r: m.routing(), first: pays(m.Pressure()), cold: pays(cold), coldUrgent: cold >= CoolEarly}
+	return thresholds{r: m.routing(), first: pays(m.Pressure()), cold: pays(cold), coldUrgent: cold >= CoolEarly, classes: m.SharesClasses()}
 }
 
 // isCold reports whether compacting a segment frees space on the cold class.
@@ -351,6 +365,6 @@ func (t *thresholds) of(o atoll.Ordinal, s *slot) float64 {
 
 // defers reports whether a segment could be compacted, but is below its threshold. The caller holds Medium.mu.
 func (t *thresholds) defers(o atoll.Ordinal, s *slot, usual atoll.BlockNo) bool {
-	v, ok := t.r.m.judge(o, s, usual)
+	v, ok := t.r.judge(o, s, usual)
 	return ok && !t.r.m.worth(v.Blocks-v.Live, v.Blocks, usual, t.of(o, s))
 }

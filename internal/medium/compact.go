@@ -22,10 +22,12 @@ import (
 type Victim struct {
 	Ordinal atoll.Ordinal
 	Lane    catalog.Lane
-	Blocks  atoll.BlockNo // length
-	Live    atoll.BlockNo // about so many are to be copied
+	Blocks  atoll.BlockNo // length, as stored
+	Live    atoll.BlockNo // about so many are to be written
 	Score   float64       // space gained, weighed by age, over the cost; higher is better
 	Urgent  bool          // It lies on a cold class that is short of space, of which Room tells nothing.
+
+	Compressed bool
 }
 
 // Placed is a piece of a record as it lies in a segment's bytes. Its logical
@@ -92,7 +94,7 @@ func (m *Medium) Victims(most int) []Victim {
 	m.mu.Lock()
 	var list, short []Victim
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
-		v, ok := m.judge(o, s, usual)
+		v, ok := t.r.judge(o, s, usual)
 		switch least := t.of(o, s); {
 		case !ok, least > 1:
 		case m.worth(v.Blocks-v.Live, v.Blocks, usual, least):
@@ -135,17 +137,21 @@ func (m *Medium) worth(dead, length, usual atoll.BlockNo, least float64) bool {
 
 // judge returns a segment as a victim, and whether it can be one at all.
 func (m *Medium) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo) (Victim, bool) {
+	return m.judgeBy(o, s, usual, s.neededSpace())
+}
+
+// judgeBy is judge for a compaction that would write live blocks.
+func (m *Medium) judgeBy(o atoll.Ordinal, s *slot, usual, live atoll.BlockNo) (Victim, bool) {
 	st, lane, _ := s.get()
 	if st != stateLive || !m.before(&m.mu.man.Mark, lane, o) || s.hold.Load() != 0 || s.length == 0 {
 		return Victim{}, false
 	}
-	live := s.needed()
 	if live == 0 && s.own == 0 && len(m.table.moved[o]) == 0 {
 		return Victim{}, false // the next manifest drops it as it is
 	}
 	free := 1 - float64(live)/float64(s.taken(usual))
 	age := float64(m.mu.man.Next-min(o, m.mu.man.Next)) + 1
-	return Victim{Ordinal: o, Lane: lane, Blocks: s.length, Live: live, Score: free * age / (2 - free)}, true
+	return Victim{Ordinal: o, Lane: lane, Blocks: s.space(), Live: live, Score: free * age / (2 - free), Compressed: s.isCompressed()}, true
 }
 
 // usual returns the size of a segment of which it is not known.
@@ -167,7 +173,7 @@ func (m *Medium) victim(o atoll.Ordinal) (from body, length atoll.BlockNo, err e
 	case !m.before(&m.mu.man.Mark, lane, o):
 		return from, 0, fmt.Errorf("compact segment %d of medium %v: it is newer than the mark: %w", o, m.id, atoll.ErrBusy)
 	}
-	return s.body(m.id, o), s.length, nil
+	return m.bodyOf(o, s), s.length, nil
 }
 
 // Placed calls fn for the records of kinds that lie in the bytes of segment o,
@@ -296,6 +302,9 @@ func (m *Medium) Move(ctx context.Context, o atoll.Ordinal, live []Run) error {
 	}
 	defer func() { <-m.copies }()
 	c, err := m.copier(ctx, o, live)
+	if err == nil {
+		err = m.admitPlain(c)
+	}
 	if err != nil {
 		return err
 	}
@@ -424,7 +433,22 @@ type copier struct {
 }
 
 // piece is where some blocks of a run lie in the segment.
-type piece struct{ at, blocks atoll.BlockNo }
+type piece struct {
+	at, blocks atoll.BlockNo
+	of         atoll.Ordinal // of and block are the logical place.
+	block      atoll.BlockNo
+}
+
+// part returns n blocks of a piece, after skip.
+func (p piece) part(skip, n atoll.BlockNo) piece { return piece{p.at + skip, n, p.of, p.block + skip} }
+
+// blocks returns the size of the runs.
+func (c *copier) blocks() (sum atoll.BlockNo) {
+	for _, r := range c.runs {
+		sum += r.Blocks
+	}
+	return sum
+}
 
 // plan finds the runs in the segment.
 func (c *copier) plan(live []Run) error {
@@ -462,10 +486,10 @@ func (c byPlace) Swap(i, j int) {
 // find returns where in the segment a run lies.
 func (c *copier) find(r Run) (list []piece, err error) {
 	if r.Ordinal == c.from.seg.Ordinal {
-		if r.Block+r.Blocks > c.length {
+		if r.Block+r.Blocks > c.length || c.from.compressed != nil { // Nothing is first written to the latter.
 			return nil, fmt.Errorf("run %+v in a segment of %d blocks: %w", r, c.length, atoll.ErrInvalid)
 		}
-		return []piece{{r.Block, r.Blocks}}, nil
+		return []piece{{r.Block, r.Blocks, r.Ordinal, r.Block}}, nil
 	}
 	remap := c.remaps[r.Ordinal]
 	if remap == nil {
@@ -477,7 +501,7 @@ func (c *copier) find(r Run) (list []piece, err error) {
 		if !ok || o != c.from.seg.Ordinal || at+n > c.length {
 			return nil, fmt.Errorf("run %+v: block %d is not here: %w", r, b, atoll.ErrInvalid)
 		}
-		list, b, left = append(list, piece{at, n}), b+n, left-n
+		list, b, left = append(list, piece{at, n, r.Ordinal, b}), b+n, left-n
 	}
 	return list, nil
 }
@@ -557,6 +581,13 @@ func (c *copier) entry(ctx context.Context, e *stream.Entry, at, next int) error
 func (c *copier) read(ctx context.Context, pieces []piece, dst []byte) error {
 	if err := qos.Pace(ctx, len(dst)); err != nil {
 		return err
+	}
+	if c.from.compressed != nil {
+		list, err := c.m.wantedOf(pieces, dst)
+		if err != nil {
+			return err
+		}
+		return c.from.decompress(ctx, c.m.opts.Nodes, list)
 	}
 	const span = 256
 	var scratch *host.Buffer

@@ -63,6 +63,11 @@
 //	    the block is now: in the remap (Read does), in a newer manifest (views and
 //	    clones do), in the index (kinds do). The grace time is there to make that
 //	    rare, not to make it safe, and is short.
+//	M11 Reading a compressed segment returns exactly the bytes that were first stored,
+//	    encrypted if they were. Live counts and remaps number its plain blocks; space
+//	    and the choice of victims count its stored ones.
+//	M12 Compaction stores compressed blocks plain only if that frees space, or leaves
+//	    the disks below MoveBelow.
 //
 // # Versions, clones, views
 //

@@ -9,6 +9,7 @@ import (
 	"sort"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -77,17 +78,21 @@ func parseIndex(p []byte) (m atoll.MediumID, o atoll.Ordinal, recs []segment.Rec
 
 // readIndex reads what lies in a coded segment and where it begins.
 func (m *Medium) readIndex(ctx context.Context, b body) (recs []segment.Record, at atoll.BlockNo, err error) {
+	start := atoll.BlockNo(0)
+	if b.compressed != nil {
+		start = lengthPages(b.compressed.plain)
+	}
 	p := make([]byte, atoll.BlockSize)
-	if err := b.read(ctx, m.opts.Nodes, 0, p); err != nil {
+	if err := b.read(ctx, m.opts.Nodes, start, p); err != nil {
 		return nil, 0, err
 	}
 	n := (int64(le.Uint32(p[12:])) + atoll.BlockSize - 1) / atoll.BlockSize
-	if n < 1 || n > int64(b.shape.Blocks()) {
+	if n < 1 || n > int64(b.shape.Blocks()-start) {
 		return nil, 0, fmt.Errorf("index of segment %v of %d blocks: %w", b.seg, n, atoll.ErrCorrupt)
 	}
 	p = append(p, make([]byte, (n-1)*atoll.BlockSize)...)
 	if n > 1 {
-		if err := b.read(ctx, m.opts.Nodes, 1, p[atoll.BlockSize:]); err != nil {
+		if err := b.read(ctx, m.opts.Nodes, start+1, p[atoll.BlockSize:]); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -95,14 +100,18 @@ func (m *Medium) readIndex(ctx context.Context, b body) (recs []segment.Record, 
 	if err != nil {
 		return nil, 0, err
 	}
-	total := atoll.BlockNo(n)
+	at, length := atoll.BlockNo(n), b.shape.Blocks()
+	if b.compressed != nil {
+		at, length = 0, b.compressed.plain
+	}
+	total := at
 	for i := range recs {
 		total += atoll.BlockNo(recs[i].Blocks)
 	}
-	if id != m.id || o != b.seg.Ordinal || total > b.shape.Blocks() {
+	if id != m.id || o != b.seg.Ordinal || total > length {
 		return nil, 0, fmt.Errorf("index of segment %v: it is of %v-%d, with %d blocks: %w", b.seg, id, o, total, atoll.ErrCorrupt)
 	}
-	return recs, atoll.BlockNo(n), nil
+	return recs, at, nil
 }
 
 // Cargo is what lives in a segment that is to be encoded, as for Move.
@@ -120,7 +129,11 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 	size := atoll.BlockNo(p.Segment)
 	shard := size - segment.FooterBlocks(int(size/segment.ShardBatch)+1, int(size))
 	shard -= shard/(segment.ShardBatch+1) + 1
-	return min(atoll.BlockNo(p.SealedCode().Data)*shard, atoll.MaxSegmentBlocks)
+	room := min(atoll.BlockNo(p.SealedCode().Data)*shard, atoll.MaxSegmentBlocks)
+	if p.Compress { // Few of the blocks may shrink, and the pages of lengths and the padding come on top.
+		room -= room / 256
+	}
+	return room
 }
 
 // Encode empties segments as Move does, but copies what lives in them into one
@@ -132,7 +145,9 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 // the segments leave the nodes after the grace time. ErrUnavailable when there
 // are too few healthy nodes, ErrInvalid when the policy has no code. With a cold class, the
 // kind's map and index go to the bulk lane instead. A replicated segment that holds nothing else is
-// left as it is, and Uncoded lists it no more.
+// left as it is, and Uncoded lists it no more. Compression treats map and index in the same way. It leaves a segment
+// whose sample does not shrink as it is the first time, unless that needs another code. Encode returns ErrExpands
+// rather than fill the disks with data that was compressed.
 func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	if err := m.check(); err != nil {
 		return 0, err
@@ -146,7 +161,11 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	}
 	defer func() { <-m.encodes }()
 	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
-	if err := e.load(ctx, cargo); err != nil || len(e.cargo) == 0 {
+	e.compress, e.optional = compresses(policy, m.opts.Catalog.State()), !policy.NeedsShards()
+	if err := e.load(ctx, cargo); err != nil {
+		return 0, err
+	}
+	if err := m.noteIncompressible(ctx, e.left); err != nil || len(e.cargo) == 0 {
 		return 0, err
 	}
 	if err := e.run(ctx); err != nil {
@@ -168,9 +187,15 @@ type encoder struct {
 	runs   []Run     // of all cargo, in the order of the coded segment
 	pieces []cargoPiece
 	index  []byte
-	total  atoll.BlockNo // blocks of the index and the runs
+	blocks atoll.BlockNo // of the runs
+	total  atoll.BlockNo // blocks of the index and the runs, as stored
 	seg    atoll.SegmentID
 	shape  segment.Shape
+
+	compress   bool            // The policy asks for compression.
+	optional   bool            // Only data that is worth compressing needs a coded segment.
+	left       []atoll.Ordinal // These segments stay, because they are not worth it.
+	compressor *compressor     // It is set if some of the cargo is worth it.
 }
 
 // cargoPiece is where some blocks of the coded segment come from.
@@ -206,15 +231,23 @@ func (e *encoder) load(ctx context.Context, cargo []Cargo) error {
 			e.m.noteOnlyIndex(one.Ordinal)
 			continue
 		}
-		sum := atoll.BlockNo(0)
-		for _, r := range c.runs {
-			sum += r.Blocks
-		}
+		sum := c.blocks()
 		if len(e.cargo) > 0 && blocks+sum+indexBlocks(len(e.runs)+len(c.runs)) > room {
 			break
 		}
+		worth, stays, err := e.assess(ctx, c)
+		if err != nil {
+			return err
+		}
+		if stays {
+			e.left = append(e.left, one.Ordinal)
+			continue
+		}
+		if worth && e.compressor == nil {
+			e.compressor = &compressor{e: e, memory: e.m.opts.Compression.Claim()}
+		}
 		if len(pages) > 0 {
-			stay := &copier{m: e.m, from: c.from, length: c.length, moves: map[atoll.Ordinal][]move{}}
+			stay := &copier{m: e.m, from: c.from, length: c.length, remaps: c.remaps, moves: map[atoll.Ordinal][]move{}}
 			if err := stay.plan(pages); err != nil {
 				return err
 			}
@@ -229,9 +262,12 @@ func (e *encoder) load(ctx context.Context, cargo []Cargo) error {
 		}
 		blocks, e.cargo, e.runs = blocks+sum, append(e.cargo, c), append(e.runs, c.runs...)
 	}
-	e.total = blocks + indexBlocks(len(e.runs))
+	e.blocks, e.total = blocks, blocks+indexBlocks(len(e.runs))
+	if e.compressor != nil {
+		return nil // The shape follows from the frames.
+	}
 	e.shape = segment.ShapeFor(e.code.Data, e.code.Parity, e.total)
-	return e.shape.Check()
+	return cmp.Or(e.shape.Check(), e.m.admitPlain(e.cargo...))
 }
 
 func (e *encoder) run(ctx context.Context) error {
@@ -254,11 +290,25 @@ func (e *encoder) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if e.seg, err = m.registerShards(ctx, set.ID, e.shape.Blocks()); err != nil {
+	read, salt, c := e.read, crypt.Salt(0), e.compressor
+	if c != nil {
+		defer c.memory.Release()
+		if err := c.compress(ctx); err != nil {
+			return err
+		}
+		read, salt = c.read, c.salt
+	}
+	if e.seg, err = m.registerShards(ctx, set.ID, e.shape.Blocks(), salt); err != nil {
 		return err
 	}
 	e.index = encodeIndex(m.id, e.seg.Ordinal, e.runs)
-	err = m.opts.Nodes.Encode(ctx, stream.Encoding{Seg: e.seg, Epoch: m.epoch, Shape: e.shape, Read: e.read})
+	if c != nil {
+		c.encodePages()
+	}
+	err = m.opts.Nodes.Encode(ctx, stream.Encoding{Seg: e.seg, Epoch: m.epoch, Shape: e.shape, Read: read})
+	if err == nil && c != nil {
+		err = c.readBack(ctx)
+	}
 	if err == nil {
 		err = e.commit(ctx)
 	}
@@ -285,6 +335,11 @@ func (e *encoder) commit(ctx context.Context) error {
 	if !e.seg.IsZero() {
 		moved.seg = e.seg
 		moved.coded = &entry{State: stateLive, Lane: catalog.Shards, Code: e.code, Copyset: e.seg.Copyset, Length: e.shape.Blocks(), Size: e.shape.Blocks()}
+		if c := e.compressor; c != nil {
+			moved.coded.Length, moved.coded.Stored, moved.coded.Salt = e.blocks, e.shape.Blocks(), c.salt
+		} else {
+			moved.coded.Incompressible = e.compress
+		}
 	}
 	return m.writeCompaction(ctx, moved, e.allMoves())
 }
@@ -293,6 +348,9 @@ func (e *encoder) commit(ctx context.Context) error {
 func (e *encoder) allMoves() map[atoll.Ordinal][]move {
 	moves := map[atoll.Ordinal][]move{}
 	at := indexBlocks(len(e.runs))
+	if e.compressor != nil {
+		at = 0
+	}
 	for _, r := range e.runs {
 		moves[r.Ordinal] = append(moves[r.Ordinal], move{r.Block, r.Blocks, e.seg.Ordinal, at})
 		at += r.Blocks
@@ -314,7 +372,11 @@ func (e *encoder) read(ctx context.Context, b atoll.BlockNo, dst []byte) error {
 	if len(dst) == 0 {
 		return nil
 	}
-	b -= atoll.BlockNo(len(e.index) / atoll.BlockSize)
+	return e.readCargo(ctx, b-atoll.BlockNo(len(e.index)/atoll.BlockSize), dst, (*copier).read)
+}
+
+// readCargo fills dst with the runs' blocks from number b on, and with zeros behind them.
+func (e *encoder) readCargo(ctx context.Context, b atoll.BlockNo, dst []byte, read func(*copier, context.Context, []piece, []byte) error) error {
 	end := b + atoll.BlockNo(len(dst)/atoll.BlockSize)
 	i := sort.Search(len(e.pieces), func(i int) bool { return e.pieces[i].start+e.pieces[i].blocks > b })
 	for i < len(e.pieces) && b < end {
@@ -324,11 +386,11 @@ func (e *encoder) read(ctx context.Context, b atoll.BlockNo, dst []byte) error {
 			p := e.pieces[i]
 			skip := at - p.start
 			n := min(p.blocks-skip, end-at)
-			list = append(list, piece{p.at + skip, n})
+			list = append(list, p.part(skip, n))
 			at += n
 		}
 		n := (at - b).Bytes()
-		if err := e.cargo[from].read(ctx, list, dst[:n]); err != nil {
+		if err := read(e.cargo[from], ctx, list, dst[:n]); err != nil {
 			return err
 		}
 		dst, b = dst[n:], at
@@ -337,14 +399,17 @@ func (e *encoder) read(ctx context.Context, b atoll.BlockNo, dst []byte) error {
 	return nil
 }
 
-// registerShards gives a coded segment its name (M1). One that an earlier call
+// registerShards gives a coded segment its name (M1) and its salt (EN2). One that an earlier call
 // registered without hearing of it is given up: there is one at a time.
-func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, size atoll.BlockNo) (seg atoll.SegmentID, err error) {
+func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, size atoll.BlockNo, salt crypt.Salt) (seg atoll.SegmentID, err error) {
 	err = m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
 		if h, err = withoutShards(h); err != nil {
 			return h, err
 		}
 		h, seg, err = headRegister(h, catalog.Shards, copyset, size, m.opts.maxListed())
+		if err == nil {
+			h.Unsealed[len(h.Unsealed)-1].Salt = salt
+		}
 		return h, err
 	})
 	if err != nil {
@@ -353,7 +418,7 @@ func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, si
 		return atoll.SegmentID{}, err
 	}
 	m.opts.Nodes.Account(copyset, size.Bytes()/int64(max(m.Info().Policy.Data, 1)))
-	m.settle(seg, entry{State: stateOpen, Lane: catalog.Shards, Copyset: copyset, Size: size})
+	m.settle(seg, entry{State: stateOpen, Lane: catalog.Shards, Copyset: copyset, Size: size, Salt: salt})
 	return seg, nil
 }
 
@@ -443,7 +508,7 @@ func (m *Medium) Recoding() bool {
 		return bad
 	}
 	u := m.uncoded()
-	if u.blocked || policy.ColdClass != "" { // The leader opens the medium again when more is due.
+	if u.blocked || policy.Cools() { // The leader opens the medium again when more is due.
 		return !u.blocked && u.worth()
 	}
 	for i := range m.lanes {
@@ -493,14 +558,14 @@ func (m *Medium) uncoded() (u uncoded) {
 		live := min(s.likely(), s.length)
 		all += live
 		switch {
-		case s.code() == r.code || !r.belongsCoded(o, s):
+		case !r.awaitsEncoding(o, s):
 		case !m.before(&m.mu.man.Mark, lane, o):
 			u.late += s.length
-		case live == 0 || u.full:
-			u.waiting += live
 		default:
-			u.waiting += live
-			if v, ok := m.judge(o, s, usual); !ok {
+			if s.code() != r.code {
+				u.waiting += live
+			}
+			if v, ok := m.judge(o, s, usual); !ok || live == 0 || u.full {
 			} else if u.full = len(u.list) > 0 && u.sum+live > room; !u.full {
 				u.sum, u.list = u.sum+live, append(u.list, v)
 			}
@@ -523,11 +588,11 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	defer m.mu.Unlock()
 	usual := m.usual()
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
-		wrong := s.code().Data != 0 && s.code() != r.code || r.mustMove(o, s)
+		wrong := r.wrongCode(s) || r.mustMove(o, s)
 		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(o, s) || m.refused(o))) {
 			return
 		}
-		if v, ok := m.judge(o, s, usual); ok && len(list) < most {
+		if v, ok := m.judge(o, s, usual); ok && len(list) < most && r.mayRewrite(o, s) {
 			list = append(list, v)
 		}
 	})

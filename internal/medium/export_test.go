@@ -13,7 +13,7 @@ func (m *Medium) Registry() stream.Registry { return registry{m} }
 
 // RegisterShards is the first step of encoding.
 func (m *Medium) RegisterShards(ctx context.Context, set atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error) {
-	return m.registerShards(ctx, set, size)
+	return m.registerShards(ctx, set, size, 0)
 }
 
 // ForgetDropped empties the head's list as a manifest does whose answer is lost.

@@ -1,6 +1,7 @@
 package medium
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -209,37 +210,48 @@ type entry struct {
 	Targets    []target // The remap leads to these segments. If there are none, only the remap tells.
 	Removed    bool     // virtual, and no node holds it any more
 	Unverified []atoll.NodeID
-	Salt       crypt.Salt // of the blocks that were first written here
+	Salt       crypt.Salt // of the blocks that were first written here, or of a compressed segment's frames
+
+	Stored         atoll.BlockNo // The data shards of a compressed segment have so many blocks. Length counts the plain ones.
+	Incompressible bool          // A sample of the segment was not worth compressing.
 }
 
 // codeFits reports whether the code of an entry can be that of its state.
 func (e *entry) codeFits() bool {
 	if e.Code == (catalog.Code{}) {
-		return e.Lane != catalog.Shards || e.State != stateLive && e.State != stateVirtual
+		return e.Stored == 0 && (e.Lane != catalog.Shards || e.State != stateLive && e.State != stateVirtual)
 	}
-	return e.Lane == catalog.Shards && e.Length > 0 && e.shape().Check() == nil && e.shape().Blocks() == e.Length
+	if e.Stored != 0 && (e.Length > atoll.MaxSegmentBlocks || e.Stored <= 2*lengthPages(e.Length)) {
+		return false
+	}
+	return e.Lane == catalog.Shards && e.Length > 0 && e.shape().Check() == nil && e.shape().Blocks() == e.space()
 }
+
+// space returns the segment's size in blocks as it is stored, without parity.
+func (e *entry) space() atoll.BlockNo { return cmp.Or(e.Stored, e.Length) }
 
 // shape returns how a segment is spread.
 func (e *entry) shape() segment.Shape {
 	if e.Code.Data == 0 {
 		return segment.Shape{}
 	}
-	return segment.ShapeFor(e.Code.Data, e.Code.Parity, e.Length)
+	return segment.ShapeFor(e.Code.Data, e.Code.Parity, e.space())
 }
 
 // body is the bytes of a segment, as nodes have them.
 type body struct {
 	seg   atoll.SegmentID
 	shape segment.Shape // of a coded one
+
+	compressed *compressed // bodyOf sets it for a compressed segment.
 }
 
 // body returns where the bytes of a segment are.
 func (e *entry) body(m atoll.MediumID, o atoll.Ordinal) body {
-	return body{atoll.SegmentID{Medium: m, Ordinal: o, Copyset: e.Copyset}, e.shape()}
+	return body{seg: atoll.SegmentID{Medium: m, Ordinal: o, Copyset: e.Copyset}, shape: e.shape()}
 }
 
-// read fills dst from a block on.
+// read fills dst from a block on, with what the nodes have. Moved blocks are read by readMoved.
 func (b body) read(ctx context.Context, nodes *stream.Nodes, block atoll.BlockNo, dst []byte) error {
 	return b.readSums(ctx, nodes, block, dst, nil)
 }

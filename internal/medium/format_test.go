@@ -222,7 +222,7 @@ func FuzzFormats(f *testing.F) {
 	f.Add(encodeNote(sampleHead(), nil))
 	f.Add(encodeNote(sampleHead(), sampleNoted()))
 	f.Add(sampleRemap().encode())
-	for _, p := range [][]byte{samplePart().encode(), manifestWithDeltas().encode()} {
+	for _, p := range [][]byte{samplePart().encode(), compressedPart().encode(), manifestWithDeltas().encode()} {
 		f.Add(p[:le.Uint32(p[12:])])
 	}
 	f.Add(keyedManifest().encode())
@@ -265,7 +265,7 @@ func FuzzFormats(f *testing.F) {
 			}
 		case magicChunk:
 			part, _ := parseTablePart(p)
-			if again, err := parseTablePart(part.encode()); p[4] == partVersion && (err != nil || !reflect.DeepEqual(again, part)) {
+			if again, err := parseTablePart(part.encode()); p[4] >= partVersion && (err != nil || !reflect.DeepEqual(again, part)) {
 				t.Errorf("part of a table does not survive another round: %v", err)
 			}
 		case magicRemap:

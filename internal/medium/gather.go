@@ -27,6 +27,7 @@ type extent struct {
 	from       body
 	at, blocks atoll.BlockNo
 	index      atoll.BlockNo // index is the first block's position in memory.
+	first      *origin       // It is set for encrypted blocks in a compressed segment.
 }
 
 func (e extent) end() atoll.BlockNo { return e.at + e.blocks }
@@ -104,6 +105,9 @@ func eachExtent(ctx context.Context, l locator, locs []atoll.Location, fn func(e
 		for i++; i < len(locs) && e.blocks < longest && locs[i].Ordinal() == o && locs[i].Block() == block+e.blocks; i++ {
 			e.blocks++
 		}
+		if e.from.compressed != nil && cipher.Salt != 0 {
+			e.first = &origin{cipher, block}
+		}
 		fn(e, cipher)
 	}
 	return nil
@@ -111,7 +115,7 @@ func eachExtent(ctx context.Context, l locator, locs []atoll.Location, fn func(e
 
 // appendExtent extends the last extent if e continues it.
 func appendExtent(list []extent, e extent) []extent {
-	if len(list) > 0 {
+	if len(list) > 0 && e.first == nil && list[len(list)-1].first == nil {
 		if last := &list[len(list)-1]; last.from.seg == e.from.seg && last.end() == e.at && last.index+last.blocks == e.index {
 			last.blocks += e.blocks
 			return list
@@ -165,6 +169,9 @@ func readExtents(ctx context.Context, nodes *stream.Nodes, list []extent, dst []
 // readSpan makes one read. Several extents need a buffer, for which buffers is the semaphore.
 func readSpan(ctx context.Context, nodes *stream.Nodes, list []extent, dst []byte, sums []uint32, buffers chan struct{}) error {
 	first := list[0]
+	if first.from.compressed != nil {
+		return readCompressed(ctx, nodes, list, dst, sums)
+	}
 	if len(list) == 1 {
 		p, crcs := first.of(dst, sums)
 		return first.from.readSums(ctx, nodes, first.at, p, crcs)
@@ -185,4 +192,17 @@ func readSpan(ctx context.Context, nodes *stream.Nodes, list []extent, dst []byt
 		copy(crcs, all[e.at-first.at:])
 	}
 	return nil
+}
+
+// readCompressed is readSpan for a compressed segment.
+func readCompressed(ctx context.Context, nodes *stream.Nodes, list []extent, dst []byte, sums []uint32) error {
+	runs := make([]wanted, len(list))
+	for i, e := range list {
+		runs[i].at = e.at
+		runs[i].dst, runs[i].sums = e.of(dst, sums)
+		if e.first != nil {
+			runs[i].first = *e.first
+		}
+	}
+	return list[0].from.decompress(ctx, nodes, runs)
 }

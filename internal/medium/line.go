@@ -242,11 +242,19 @@ func (f *foreign) readAs(ctx context.Context, k *known, o atoll.Ordinal, e entry
 		if !ok {
 			return fmt.Errorf("read block %d of compacted segment %d of medium %v: %w", block, o, f.id, atoll.ErrNotExist)
 		}
-		e, err := f.entry(ctx, k, to)
+		holder, err := f.entry(ctx, k, to)
 		if err != nil {
 			return err
 		}
-		if err := e.body(f.id, to).readSums(ctx, f.opts.Nodes, at, dst[:n], firstSums(&sums, n)); err != nil {
+		from, err := f.bodyOf(ctx, to, &holder)
+		w := wanted{at: at, first: origin{block: block}, dst: dst[:n], sums: firstSums(&sums, n)}
+		if err == nil && from.compressed != nil && e.Salt != 0 {
+			w.first.cipher, err = f.cipher(ctx, e.Salt, o)
+		}
+		if err != nil {
+			return err
+		}
+		if err := from.readMoved(ctx, f.opts.Nodes, w); err != nil {
 			return err
 		}
 		dst, block = dst[n:], block+atoll.BlockNo(n/atoll.BlockSize)

@@ -146,8 +146,8 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 		roots: map[uint64][]byte{}, remaps: map[atoll.Ordinal]*remap{}, placed: map[atoll.Ordinal]Ref{},
 		entries: map[atoll.Ordinal]entry{}, deltas: map[Ref][]atoll.Ordinal{},
 	}
-	// A restored catalog may have a lower level than the one that the deltas were written at.
-	d.useDeltas = len(d.man.Deltas) > 0 || m.opts.Catalog.State().Cluster.Level >= catalog.LevelTableDeltas
+	// A restored catalog may have a lower level than the one that the table was written at.
+	d.useDeltas = len(d.man.Deltas) > 0 || m.table.hasCompression.Load() || m.opts.Catalog.State().Cluster.Level >= catalog.LevelTableDeltas
 	m.mergeHead(d.head)
 	if ck.rooted() {
 		old := d.man.Mark

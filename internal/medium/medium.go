@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -29,6 +30,8 @@ type Options struct {
 	Streams *stream.Metrics
 	// Cache is shared by the media of a process. If it is nil, each has its own.
 	Cache *Cache
+	// Compression is the memory that the media of a process share for compressing. It may be nil.
+	Compression *budget.Share
 
 	// Keys are the cluster keys of this process, nil if it has none. With them, Create and
 	// Clone encrypt or fail.
@@ -350,7 +353,13 @@ func (m *Medium) read(ctx context.Context, o atoll.Ordinal, info uint64, block a
 		if !ok || s == nil {
 			return fmt.Errorf("read block %d of compacted segment %d of medium %v: %w", block, o, m.id, atoll.ErrNotExist)
 		}
-		if err := s.body(m.id, to).readSums(ctx, m.opts.Nodes, at, dst[:n], firstSums(&sums, n)); err != nil {
+		from, w := m.bodyOf(to, s), wanted{at: at, dst: dst[:n], sums: firstSums(&sums, n)}
+		if from.compressed != nil {
+			if w.first, err = m.originOf(o, block); err != nil {
+				return err
+			}
+		}
+		if err := from.readMoved(ctx, m.opts.Nodes, w); err != nil {
 			return err
 		}
 		dst, block = dst[n:], block+atoll.BlockNo(n/atoll.BlockSize)

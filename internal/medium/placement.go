@@ -7,7 +7,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // Placement describes a group of segments that are stored on the same nodes in the same way.
@@ -50,7 +49,7 @@ func (p *placements) add(id atoll.MediumID, o atoll.Ordinal, e entry, inherited 
 		p.list = append(p.list, Placement{Copyset: e.Copyset, Code: e.Code, Unverified: append([]atoll.NodeID(nil), key.unverified[:n]...), Inherited: inherited})
 	}
 	if e.Code.Data != 0 {
-		e.Length = segment.ShapeFor(e.Code.Data, e.Code.Parity, e.Length).Length()
+		e.Length = e.shape().Length()
 	}
 	p.list[i].Segments++
 	p.list[i].NodeBytes += e.Length.Bytes()
@@ -116,7 +115,7 @@ func (m *Medium) ownPlacement(p *placements) {
 	defer m.mu.Unlock()
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, _, copyset := s.get()
-		e := entry{Copyset: copyset, Code: s.code(), Length: s.length}
+		e := entry{Copyset: copyset, Code: s.code(), Length: s.length, Stored: s.stored}
 		if st == stateOpen {
 			e.Length = max(written[o], atoll.BlockNo(s.live.Load()))
 		}

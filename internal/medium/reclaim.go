@@ -283,7 +283,7 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.metrics.removed(s.length.Bytes())
+	m.metrics.removed(s.space().Bytes())
 	if s.length > 0 { // an abandoned one was given back then
 		m.opts.Nodes.Account(m.copysetOf(m.opts.Nodes.State(), o, s).ID, -s.taken(m.usual()).Bytes()/int64(max(s.code().Data, 1)))
 	}

@@ -36,7 +36,7 @@ func (m *Medium) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Block
 	if !ok || s == nil {
 		return e, cipher, errNoBlock(m.id, o, block)
 	}
-	return extent{from: s.body(m.id, to), at: at, blocks: n}, cipher, nil
+	return extent{from: m.bodyOf(to, s), at: at, blocks: n}, cipher, nil
 }
 
 func (v *View) resolve(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo) (extent, crypt.Segment, error) {
@@ -82,6 +82,9 @@ func (f *foreign) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 	if !ok {
 		return e, cipher, errNoBlock(f.id, o, block)
 	}
-	seg, err = f.entry(ctx, k, to)
-	return extent{from: seg.body(f.id, to), at: at, blocks: n}, cipher, err
+	if seg, err = f.entry(ctx, k, to); err != nil {
+		return e, cipher, err
+	}
+	from, err := f.bodyOf(ctx, to, &seg)
+	return extent{from: from, at: at, blocks: n}, cipher, err
 }

@@ -192,7 +192,7 @@ func (m *Medium) salvageRemap(o atoll.Ordinal, err error) error {
 	defer m.mu.Unlock()
 	s := m.table.at(o)
 	_, lane, copyset := s.get()
-	m.table.set(o, entry{State: stateLive, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length})
+	m.table.set(o, entry{State: stateLive, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Stored: s.stored})
 	m.mu.doomed = slices.DeleteFunc(m.mu.doomed, func(d doomed) bool { return d.ordinal == o })
 	m.loss.DataBytes += int64(s.saved) * atoll.BlockSize
 	return nil

@@ -52,9 +52,9 @@ func (m *Medium) Stats() Stats {
 	return s
 }
 
-// classThresholds returns nil unless the medium shares disk classes.
+// classThresholds returns nil unless the medium shares disk classes, or has compressed segments.
 func (m *Medium) classThresholds() *thresholds {
-	if !m.SharesClasses() {
+	if !m.SharesClasses() && !m.table.hasCompression.Load() {
 		return nil
 	}
 	t := m.thresholds()
@@ -74,14 +74,17 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 		s.garbage.Marked += m.deadAtMark(o, sl, usual)
 	case stateLive:
 		s.Segments++
-		s.Stored += sl.length.Bytes()
-		dead := (sl.length - sl.needed()).Bytes()
+		s.Stored += sl.space().Bytes()
+		dead := (sl.space() - sl.neededSpace()).Bytes()
 		s.Dead += dead
+		if t != nil && t.r.expands(o, sl) { // Only the gain is space that can come (E4).
+			dead = (sl.space() - min(sl.needed(), sl.space())).Bytes()
+		}
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead
-			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, usual, LeastDead) {
+			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.space(), usual, LeastDead) {
 				s.garbage.Ready += dead
-				if t != nil && t.defers(o, sl, usual) {
+				if t != nil && t.classes && t.defers(o, sl, usual) {
 					s.garbage.Deferred += dead
 				}
 			}
@@ -93,10 +96,10 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 			s.Waiting += max(sl.taken(usual), usual/waitingShare).Bytes()
 		}
 	case stateVirtual:
-		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
+		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.space().Bytes(), s.Dead+sl.space().Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
 	case stateDropped:
 		s.Dropped++
-		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
+		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.space().Bytes(), s.Dead+sl.space().Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
 	}
 	if st != stateLive && st != stateOpen {
 		return
@@ -130,7 +133,7 @@ func (m *Medium) addRaw(s *Stats, o atoll.Ordinal, sl *slot, st state) {
 		}
 		s.Raw += int64(shape.Shards()) * shape.Length().Bytes()
 		if st == stateLive {
-			s.Coded += sl.length.Bytes()
+			s.Coded += sl.space().Bytes()
 		}
 		return
 	}

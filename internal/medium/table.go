@@ -1,6 +1,7 @@
 package medium
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,8 @@ type table struct {
 	onlyIndex map[atoll.Ordinal]bool
 	// live is the sum of all slots' live counts.
 	live atomic.Int64
+	// hasCompression says that an entry is or was one that only format level 8 can store.
+	hasCompression atomic.Bool
 }
 
 // chunk is a run of chunkEntries slots.
@@ -70,6 +73,9 @@ type slot struct {
 	remapAt Ref   // The remap is stored here.
 	movedIn int32 // About so many of the blocks that were moved here are in use, by the saved counts.
 	removed bool  // The segment is compacted, and no node holds it any more.
+
+	incompressible bool
+	stored         atoll.BlockNo // This is entry.Stored. Like length, it is there before the code.
 }
 
 // rare is what few segments have.
@@ -113,14 +119,19 @@ func (s *slot) shape() segment.Shape {
 	if code.Data == 0 {
 		return segment.Shape{}
 	}
-	return segment.ShapeFor(code.Data, code.Parity, s.length)
+	return segment.ShapeFor(code.Data, code.Parity, s.space())
 }
+
+func (s *slot) isCompressed() bool { return s.stored != 0 }
+
+// space is like entry.space. Liveness counts plain blocks, and space counts these.
+func (s *slot) space() atoll.BlockNo { return cmp.Or(s.stored, s.length) }
 
 // body returns where the bytes of a segment are.
 func (s *slot) body(m atoll.MediumID, o atoll.Ordinal) body {
 	shape := s.shape()
 	_, _, copyset := s.get()
-	return body{atoll.SegmentID{Medium: m, Ordinal: o, Copyset: copyset}, shape}
+	return body{seg: atoll.SegmentID{Medium: m, Ordinal: o, Copyset: copyset}, shape: shape}
 }
 
 func newTable() *table {
@@ -178,6 +189,13 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	if s.length != e.Length { // a reader may have it in hand
 		s.length = e.Length
 	}
+	if s.stored != e.Stored {
+		s.stored = e.Stored
+	}
+	s.incompressible = e.Incompressible
+	if e.hasCompression() {
+		t.hasCompression.Store(true)
+	}
 	if e.Size != 0 {
 		s.size = e.Size
 	}
@@ -229,6 +247,7 @@ func (t *table) entryAt(c *chunk, i int) entry {
 	s := &c.slots[i]
 	st, lane, copyset := s.get()
 	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: s.saved, Salt: s.getSalt()}
+	e.Stored, e.Incompressible = s.stored, s.incompressible
 	e.Remap, e.Targets, e.Removed = s.remapAt, t.targets(c.firstOrd+atoll.Ordinal(i)), s.removed
 	if r := t.rare[c.firstOrd+atoll.Ordinal(i)]; r != nil {
 		e.Unverified = r.unverified
@@ -358,7 +377,7 @@ func (t *table) save(o atoll.Ordinal, count int32) {
 // of which it is not known.
 func (s *slot) taken(usual atoll.BlockNo) atoll.BlockNo {
 	if s.code().Data != 0 {
-		return s.length
+		return s.space()
 	}
 	if s.size != 0 {
 		usual = s.size
@@ -394,4 +413,12 @@ func (s *slot) needed() atoll.BlockNo {
 		return min(s.likely(), s.length)
 	}
 	return min(s.likely()+atoll.BlockNo(s.own), s.length)
+}
+
+// neededSpace returns about how much of space the needed blocks take.
+func (s *slot) neededSpace() atoll.BlockNo {
+	if !s.isCompressed() {
+		return s.needed()
+	}
+	return atoll.BlockNo((uint64(s.needed())*uint64(s.stored) + uint64(s.length) - 1) / uint64(s.length))
 }

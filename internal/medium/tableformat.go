@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
@@ -29,8 +30,13 @@ import (
 //	with a code: data shards, parity shards
 //	with a salt: the salt
 //	nodes with unverified replicas
+//
+// Version 6 (format level 8) is written only if an entry needs it. Each entry then ends with one more number: twice
+// the stored blocks of a compressed segment, whose length counts the plain ones; 1 for a segment that was not worth
+// compressing; or 0.
 const (
-	partVersion = 5
+	partVersion        = 5
+	compressionVersion = 6
 
 	laneShift       = 3
 	flagRemoved     = 1 << 5
@@ -73,16 +79,25 @@ func flagIf(set bool, flag uint64) uint64 {
 // encode returns the record in whole blocks.
 func (t *tablePart) encode() []byte {
 	p := frame(magicChunk, partVersion, chunkFixed)
+	if slices.ContainsFunc(t.rows, func(r row) bool { return r.hasCompression() }) {
+		p[4] = compressionVersion
+	}
 	le.PutUint64(p[16:], uint64(t.medium))
 	le.PutUint64(p[24:], t.serial)
 	last := atoll.Ordinal(0)
 	for i := range t.rows {
 		p = appendNumbers(p, uint64(t.rows[i].ordinal-last))
 		p = appendEntry(p, &t.rows[i].entry)
+		if p[4] == compressionVersion {
+			p = appendNumbers(p, uint64(t.rows[i].Stored)<<1|flagIf(t.rows[i].Incompressible, 1))
+		}
 		last = t.rows[i].ordinal
 	}
 	return finish(p)
 }
+
+// hasCompression reports whether an entry needs version 6.
+func (e *entry) hasCompression() bool { return e.Stored != 0 || e.Incompressible }
 
 // encodeDense returns the chunk that begins at first in the format of the levels before 7.
 func (t *tablePart) encodeDense(first atoll.Ordinal, used int) []byte {
@@ -124,8 +139,9 @@ func appendEntry(p []byte, e *entry) []byte {
 
 // entryDecoder reads the fields of entries, and remembers whether one was malformed.
 type entryDecoder struct {
-	rest []byte
-	bad  bool
+	rest    []byte
+	version byte
+	bad     bool
 }
 
 func (d *entryDecoder) upTo(limit uint64) uint64 {
@@ -169,6 +185,10 @@ func (d *entryDecoder) entry() entry {
 	for range flags >> unverifiedShift {
 		e.Unverified = append(e.Unverified, atoll.NodeID(d.uint32()))
 	}
+	if d.version >= compressionVersion {
+		n := d.upTo(2 * atoll.MaxSegmentBlocks)
+		e.Stored, e.Incompressible = atoll.BlockNo(n>>1), n&1 != 0
+	}
 	knownState := e.State != stateNone && e.State <= stateVirtual
 	d.bad = d.bad || !knownState || e.Lane > catalog.Shards || !e.codeFits()
 	return e
@@ -176,7 +196,7 @@ func (d *entryDecoder) entry() entry {
 
 // parseTablePart decodes a delta, or a chunk of any version.
 func parseTablePart(p []byte) (*tablePart, error) {
-	p, err := unframe("part of a segment table", p, magicChunk, partVersion, chunkFixed)
+	p, err := unframe("part of a segment table", p, magicChunk, compressionVersion, chunkFixed)
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +206,7 @@ func parseTablePart(p []byte) (*tablePart, error) {
 	const shortestEntry = 6
 	t := &tablePart{medium: atoll.MediumID(le.Uint64(p[16:])), serial: le.Uint64(p[24:])}
 	t.rows = make([]row, 0, min(len(p)/shortestEntry, chunkEntries))
-	d, last := entryDecoder{rest: p[chunkFixed:]}, atoll.Ordinal(0)
+	d, last := entryDecoder{rest: p[chunkFixed:], version: p[4]}, atoll.Ordinal(0)
 	for len(d.rest) > 0 {
 		last = d.ordinalAfter(last)
 		e := d.entry()

@@ -25,6 +25,7 @@ type cachedRow struct {
 	data, parity uint8
 	copyset      atoll.CopysetID
 	length       atoll.BlockNo
+	stored       atoll.BlockNo
 	remap        Ref
 	salt         crypt.Salt
 }
@@ -34,7 +35,7 @@ func (c *cachedPart) memory() int { return len(c.rows) * int(unsafe.Sizeof(cache
 func newCachedPart(t *tablePart) *cachedPart {
 	c := &cachedPart{serial: t.serial, rows: make([]cachedRow, len(t.rows))}
 	for i, r := range t.rows {
-		c.rows[i] = cachedRow{r.ordinal, r.State, uint8(r.Code.Data), uint8(r.Code.Parity), r.Copyset, r.Length, r.Remap, r.Salt}
+		c.rows[i] = cachedRow{r.ordinal, r.State, uint8(r.Code.Data), uint8(r.Code.Parity), r.Copyset, r.Length, r.Stored, r.Remap, r.Salt}
 	}
 	return c
 }
@@ -46,7 +47,7 @@ func (c *cachedPart) find(o atoll.Ordinal) (entry, bool) {
 	}
 	r := &c.rows[i]
 	code := catalog.Code{Data: int(r.data), Parity: int(r.parity)}
-	return entry{State: r.state, Code: code, Copyset: r.copyset, Length: r.length, Remap: r.remap, Salt: r.salt}, true
+	return entry{State: r.state, Code: code, Copyset: r.copyset, Length: r.length, Stored: r.stored, Remap: r.remap, Salt: r.salt}, true
 }
 
 // lookup returns the fields of a segment's entry that a cachedRow has.

@@ -43,6 +43,7 @@ const (
 	MiMeiListings Name = "mimei-listings"
 	Compactions   Name = "compactions"
 	Stripes       Name = "stripes"
+	Compression   Name = "compression"
 )
 
 type kind int
@@ -102,6 +103,7 @@ func table() []row {
 		{MiMeiListings, cache, 10}, // This covers entries that MFReaddir has not returned yet.
 		{Compactions, cache, 15},   // This covers the buffers of Pebble's compactions, which wait for it.
 		{Stripes, cache, 10},       // This covers further connections between servers, which work without them.
+		{Compression, cache, 20},   // This covers compressed blocks on their way to nodes. Without it they are compressed twice.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

@@ -21,6 +21,9 @@ import (
 func addClassFlags(cmd *cobra.Command, req *atollv1.CreateVolumeRequest) {
 	cmd.Flags().StringVar(&req.DiskClass, "class", "", "disk class that takes the writes, such as ssd (default: any)")
 	cmd.Flags().StringVar(&req.ColdClass, "cold-class", "", "disk class that takes sealed data, such as hdd")
+	if req.Kind != kindDB.word {
+		cmd.Flags().BoolVar(&req.Compress, "compress", false, compressUsage)
+	}
 	addColdAfterFlag(cmd, &req.ColdAfter)
 }
 
@@ -28,13 +31,14 @@ func addClassFlags(cmd *cobra.Command, req *atollv1.CreateVolumeRequest) {
 func addClassChangeFlags(cmd *cobra.Command, req *atollv1.SetRedundancyRequest) {
 	cmd.Flags().Var(optionalText{&req.DiskClass}, "class", "disk class that takes the writes, or any")
 	cmd.Flags().Var(optionalText{&req.ColdClass}, "cold-class", "disk class that takes sealed data, or none")
+	cmd.Flags().VarPF(optionalBool{&req.Compress}, "compress", "", compressUsage+"; --compress=false ends that").NoOptDefVal = "true"
 	addColdAfterFlag(cmd, &req.ColdAfter)
 }
 
 func addColdAfterFlag(cmd *cobra.Command, to **durationpb.Duration) {
 	const name = "cold-after"
 	age := new(time.Duration)
-	client.DurationVar(cmd.Flags(), age, name, 0, "age at which sealed data goes to the cold class, such as 7d; 0 is immediately")
+	client.DurationVar(cmd.Flags(), age, name, 0, "age at which sealed data goes to the cold class or is compressed, such as 7d; 0 is immediately")
 	f := cmd.Flags().Lookup(name)
 	f.Value = optionalDuration{f.Value, age, to}
 }
@@ -84,6 +88,9 @@ func classesText(v *atollv1.Volume) (text string) {
 	}
 	if v.ColdClass != "" {
 		text += ", cold on " + v.ColdClass
+	}
+	if v.Compress {
+		text += ", compressed"
 	}
 	if v.ColdAfter != nil {
 		text += " after " + ageText(v.ColdAfter.AsDuration())

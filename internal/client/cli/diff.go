@@ -131,6 +131,8 @@ type Usage struct {
 	Provisioned int64  `json:"provisionedBytes"`
 	Used        int64  `json:"usedBytes"` // changed since the version before
 
+	Saved int64 `json:"savedBytes,omitempty"` // Compression saves so much of all states together. Only the current one has it.
+
 	Locked      int64     `json:"lockedBytes,omitempty"` // Its lock holds at most so much more than earlier versions' locks.
 	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 }
@@ -142,7 +144,8 @@ func (a *App) volumeUsage(k kind) *cobra.Command {
 		Short:   "Show the space used by volumes and their versions",
 		Long: `Show the space used by volumes and their versions. Each version, and the current
 state, counts the data that changed since the previous version. LOCKED is what
-a version's lock holds beyond the locks of earlier versions.`,
+a version's lock holds beyond the locks of earlier versions. SAVED is what
+compression saves of the current state and all versions together.`,
 		Example: "  atoll volume du\n  atoll volume du disk1",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -239,7 +242,7 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 		return out, nil
 	}
 	used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name, From: before, AnyKind: true})
-	return append(out, Usage{Name: vol.Name, ID: vol.Id, Provisioned: ExactSize(vol.Properties, vol.SizeBytes), Used: used}), err
+	return append(out, Usage{Name: vol.Name, ID: vol.Id, Provisioned: ExactSize(vol.Properties, vol.SizeBytes), Used: used, Saved: vol.Compression.GetSavedBytes()}), err
 }
 
 // changedBytes counts the data of a diff.
@@ -291,7 +294,7 @@ func (a *App) printUsage(all []Usage) error {
 	for i := range rows {
 		rows[i] = rows[i][:len(headers)]
 	}
-	a.Table(headers, rows)
+	a.Table(a.withSavedColumn(all, headers, rows), rows)
 	return nil
 }
 

@@ -106,6 +106,7 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 					return err
 				}
 				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, r)
+				a.noteIgnoredCompression(req.Compress, r)
 				a.noteIgnoredMinimum(req.MinReplicas, r)
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "%s: %s, %s%s\n", r.Name, k.name, redundancy(r), spaced(first(r.Urls)))

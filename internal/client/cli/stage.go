@@ -236,7 +236,7 @@ var _ transfer.Maker = (*Maker)(nil)
 func (m *Maker) Create(ctx context.Context, h rbdstream.Header, size int64) (transfer.Stage, error) {
 	req := &atollv1.CreateVolumeRequest{Name: m.Name, SizeBytes: RoundUp(size), Replicas: m.Req.Replicas, Redundancy: m.Req.Redundancy, Cache: m.Req.Cache,
 		Description: m.Req.Description, Owner: m.Req.Owner, Properties: headerProperties(h),
-		DiskClass: m.Req.DiskClass, ColdClass: m.Req.ColdClass, ColdAfter: m.Req.ColdAfter, MinReplicas: m.Req.MinReplicas}
+		DiskClass: m.Req.DiskClass, ColdClass: m.Req.ColdClass, ColdAfter: m.Req.ColdAfter, Compress: m.Req.Compress, MinReplicas: m.Req.MinReplicas}
 	maps.Copy(req.Properties, m.Req.Properties)
 	r, err := m.C.Volumes.CreateVolume(ctx, req)
 	if err != nil {

@@ -109,6 +109,7 @@ func (a *App) volumeCreate() *cobra.Command {
 				}
 				v := r
 				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, v)
+				a.noteIgnoredCompression(req.Compress, v)
 				a.noteIgnoredMinimum(req.MinReplicas, v)
 				if req.Exclusive && !v.Exclusive {
 					return errIgnored("--exclusive")
@@ -251,7 +252,7 @@ func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
 	var minimum int32
 	var cache string
-	var exclusive bool
+	var exclusive, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a volume's redundancy, disk classes or other settings",
@@ -268,8 +269,11 @@ Lowering it releases the writes that wait.
 
 With --class, new writes go to the nodes of that disk class, and existing data
 follows in the background. With --cold-class, sealed data goes on to a second
-class: immediately, or at the age that --cold-after gives.`,
-		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3\n  atoll volume set disk1 --class ssd --cold-class hdd --cold-after 7d",
+class: immediately, or at the age that --cold-after gives.
+
+With --compress, sealed data is compressed in the background, at that same age.
+Add --dry-run to estimate the saving from a sample, and change nothing.`,
+		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3\n  atoll volume set disk1 --class ssd --cold-class hdd --cold-after 7d\n  atoll volume set disk1 --compress --dry-run",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("min-replicas") {
@@ -281,6 +285,9 @@ class: immediately, or at the age that --cold-after gives.`,
 			if cmd.Flags().Changed("exclusive") {
 				req.Exclusive = &exclusive
 			}
+			if dryRun {
+				return a.estimateCompression(cmd, args[0], req)
+			}
 			return a.setVolume(cmd, args[0], req)
 		},
 	}
@@ -289,13 +296,14 @@ class: immediately, or at the age that --cold-after gives.`,
 	cmd.Flags().StringVar(&cache, "cache", "", "change between the cache modes writeback and volatile, for new connections")
 	cmd.Flags().BoolVar(&exclusive, "exclusive", false, exclusiveUsage+"; --exclusive=false ends that")
 	addClassChangeFlags(cmd, req)
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "with --compress: only estimate the saving")
 	return cmd
 }
 
 // setVolume carries out "volume set".
 func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetRedundancyRequest) error {
-	converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil
-	if !converts && req.MinReplicas == nil && req.Cache == nil && req.Exclusive == nil {
+	converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil || req.GetCompress()
+	if !converts && req.MinReplicas == nil && req.Cache == nil && req.Exclusive == nil && req.Compress == nil {
 		return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), name)
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -311,6 +319,8 @@ func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetRedunda
 			return errIgnored("--cache")
 		case req.GetExclusive() && !r.Exclusive:
 			return errIgnored("--exclusive")
+		case req.GetCompress() && !r.Compress:
+			return errIgnored("--compress")
 		case a.Output != "table":
 			return a.JSON(r)
 		}

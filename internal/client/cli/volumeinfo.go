@@ -176,6 +176,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 		a.line("shared data", `only %s, until "atoll flatten"`, v.SharedRedundancy)
 	}
 	a.printClassesOf(v)
+	a.printCompressionOf(v)
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)
 		if v.Exclusive {

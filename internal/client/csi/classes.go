@@ -12,16 +12,21 @@ import (
 	"github.com/atollstore/atoll/internal/client/csi/driver"
 )
 
-// classParameters are the parameters for disk classes. A nil field means that the parameter is absent.
+// classParameters are the parameters for disk classes and compression. A nil field means that the parameter is absent.
 type classParameters struct {
 	class, coldClass *string
 	coldAfter        *durationpb.Duration
+	compress         *bool
 }
 
-func classKeys() []string { return []string{"class", "cold-class", "cold-after"} }
+func classKeys() []string { return []string{"class", "cold-class", "cold-after", "compress"} }
 
 // set sets the parameter that one of classKeys names.
 func (p *classParameters) set(key, value string) error {
+	if key == "compress" {
+		p.compress = new(value == "true")
+		return oneOf(key, value, "true", "false")
+	}
 	if key == "cold-after" {
 		age, err := atoll.ParseDuration(value)
 		if err != nil {

@@ -110,6 +110,7 @@ func (c *controller) modify(ctx context.Context, medium *atollv1.Entry, p parame
 	if p.redundancy != "" || p.minReplicas != nil || p.classParameters != (classParameters{}) {
 		_, err = c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{
 			Name: medium.Path, Redundancy: p.redundancy, DiskClass: p.class, ColdClass: p.coldClass, ColdAfter: p.coldAfter, MinReplicas: p.minReplicas,
+			Compress: p.compress,
 		})
 	}
 	if err == nil && p.limits != nil {

@@ -134,6 +134,7 @@ func (c *controller) createEmpty(ctx context.Context, want claim) error {
 	}
 	request := &atollv1.CreateVolumeRequest{Name: want.path, Kind: kind, Cache: want.cache, Redundancy: want.redundancy, Limits: want.limits}
 	request.DiskClass, request.ColdClass, request.ColdAfter = named(want.class), named(want.coldClass), want.coldAfter
+	request.Compress = want.compress != nil && *want.compress
 	if want.minReplicas != nil {
 		request.MinReplicas = *want.minReplicas
 	}

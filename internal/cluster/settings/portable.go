@@ -22,6 +22,7 @@ type Portable struct {
 	Class       string  `json:"class,omitempty"`
 	ColdClass   string  `json:"coldClass,omitempty"`
 	ColdSeconds float64 `json:"coldSeconds,omitempty"`
+	Compress    bool    `json:"compress,omitempty"`
 
 	MinReplicas int `json:"minReplicas,omitempty"`
 
@@ -45,7 +46,7 @@ func Export(m catalog.Medium) Portable {
 	p := Portable{
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
 		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas, Exclusive: s.Exclusive,
-		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
+		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(), Compress: s.Classes.Compress,
 		ScheduleLockSeconds: s.ScheduleLock.Seconds(), SkipUnchanged: s.SkipUnchanged,
 	}
 	if s.Cache == Volatile {
@@ -66,7 +67,7 @@ func Export(m catalog.Medium) Portable {
 // limit that it does not know.
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas, Exclusive: p.Exclusive}
-	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
+	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second)), Compress: p.Compress}
 	s.ScheduleLock, s.SkipUnchanged = time.Duration(p.ScheduleLockSeconds*float64(time.Second)), p.SkipUnchanged
 	if p.Volatile {
 		s.Cache = Volatile
@@ -85,7 +86,7 @@ func (p Portable) Settings() Settings {
 // ForMirror leaves out what the operator of each cluster decides alone.
 func (p Portable) ForMirror() Portable {
 	p.Redundancy, p.Quota, p.Schedule, p.Limits = "", 0, "", nil
-	p.Class, p.ColdClass, p.ColdSeconds = "", "", 0
+	p.Class, p.ColdClass, p.ColdSeconds, p.Compress = "", "", 0, false
 	p.ScheduleLockSeconds, p.SkipUnchanged = 0, false
 	return p
 }

@@ -84,7 +84,7 @@ func declarations() []declaration {
 		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true}, value[bool]{
 			field: func(s *Settings) *bool { return &s.Exclusive }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
-		// The caller checks that the cluster has the classes.
+		// The caller checks that the cluster has the classes, and the format level for compression.
 		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{
 			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
 			check: catalog.Classes.Check,
@@ -135,7 +135,7 @@ func loadPolicy(m *catalog.Medium, _ string) catalog.Policy {
 // storePolicy keeps the size of segments, and the classes.
 func storePolicy(m *catalog.Medium, _ string, p catalog.Policy) {
 	p.Segment, p.Classes = cmp.Or(p.Segment, m.Policy.Segment), m.Policy.Classes
-	replacePolicy(m, p)
+	ReplacePolicy(m, p)
 }
 
 func loadClasses(m *catalog.Medium, _ string) catalog.Classes { return m.Policy.Classes }
@@ -143,11 +143,11 @@ func loadClasses(m *catalog.Medium, _ string) catalog.Classes { return m.Policy.
 func storeClasses(m *catalog.Medium, _ string, c catalog.Classes) {
 	p := m.Policy
 	p.Classes = c
-	replacePolicy(m, p)
+	ReplacePolicy(m, p)
 }
 
-// replacePolicy notes a code of which shards may remain.
-func replacePolicy(m *catalog.Medium, p catalog.Policy) {
+// ReplacePolicy gives a medium a policy, and notes a code of which shards may remain.
+func ReplacePolicy(m *catalog.Medium, p catalog.Policy) {
 	if old := m.Policy.SealedCode(); old.Data > 0 && old != p.SealedCode() && !slices.Contains(m.FormerCodes, old) {
 		m.FormerCodes = append(slices.Clone(m.FormerCodes), old)
 	}

@@ -10,7 +10,7 @@ import (
 // IndexBytes is the part at the start of a file system's volume that holds its index.
 const IndexBytes = 1 << 40
 
-// indexPages returns how many pages at the start of the volume stay off a cold class.
+// indexPages returns how many pages at the start of the volume stay off a cold class, and uncompressed.
 func (v *Volume) indexPages() uint64 {
 	if v.store.Info().Kind == catalog.KindFS {
 		return IndexBytes / atoll.BlockSize
@@ -19,9 +19,12 @@ func (v *Volume) indexPages() uint64 {
 }
 
 // recodesInHurry reports whether recode goes on although space is short somewhere. It does if the
-// shortage is on another disk class than the one that would take the data.
+// shortage is on another disk class than the one that would take the data, or if compression relieves it.
 func (v *Volume) recodesInHurry(s stock) bool {
 	m, ok := v.store.(onMedium)
+	if ok && m.Info().Policy.Compress {
+		return true
+	}
 	sharesClasses := ok && m.SharesClasses()
 	return sharesClasses && (!s.clean() || m.Info().Policy.ColdClass != "")
 }

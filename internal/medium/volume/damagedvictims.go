@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -21,12 +22,12 @@ type postponed struct {
 	pause time.Duration
 }
 
-// noteOutcome postpones a segment if its compaction has met damage.
+// noteOutcome postpones a segment if its compaction has met damage, or more live data than there is space to expand.
 func (r *reclaimer) noteOutcome(o atoll.Ordinal, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.mu.damaged, func(_ atoll.Ordinal, p postponed) bool { return time.Since(p.since) > 2*maxPostponed })
-	if !medium.Damaged(err) {
+	if !medium.Damaged(err) && !errors.Is(err, medium.ErrExpands) {
 		return
 	}
 	if r.mu.damaged == nil {

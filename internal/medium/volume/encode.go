@@ -48,6 +48,9 @@ func (v *Volume) recodeOnce(ctx context.Context) (did bool, err error) {
 	if len(list) == 0 {
 		return false, nil
 	}
+	if m, ok := v.store.(onMedium); ok && m.Info().Policy.Compress {
+		return v.compress(ctx, m, list)
+	}
 	return v.recompact(ctx, list)
 }
 
@@ -65,6 +68,9 @@ func (v *Volume) recompact(ctx context.Context, list []medium.Victim) (bool, err
 // move empties segments: into a coded one if they belong there, unless there are
 // too few nodes for that and only one is to be emptied.
 func (v *Volume) move(ctx context.Context, cargo []medium.Cargo) error {
+	if len(cargo) == 1 && v.store.Info().Policy.Compress {
+		return v.moveOrCompress(ctx, cargo[0])
+	}
 	if len(cargo) > 1 && v.store.Info().Policy.SealedCode().Data > 0 || v.encodes(cargo[0].Ordinal) {
 		_, err := v.store.Encode(ctx, cargo)
 		if !errors.Is(err, atoll.ErrUnavailable) || len(cargo) > 1 {

@@ -46,6 +46,8 @@ func (v *Volume) encrypt(ctx context.Context, m *medium.Medium, start func() err
 	if rec := m.Info(); rec.Encrypted() && !rec.Plaintext {
 		return nil
 	}
+	v.reclaim.encrypting.Add(1)
+	defer v.reclaim.encrypting.Add(-1)
 	err := start()
 	if err == nil {
 		err = v.removePlaintext(ctx, m)

@@ -147,15 +147,16 @@ func (v *Volume) mayCompactIdle(m onMedium) bool {
 // idleVictims returns the segments for a round, in the order of writing. Replicated ones that will be encoded
 // lose their garbage then.
 func idleVictims(m onMedium) []medium.Victim {
-	coded := m.Info().Policy.SealedCode().Data > 0
+	policy := m.Info().Policy
+	coded := policy.SealedCode().Data > 0
 	list := slices.DeleteFunc(slices.Collect(maps.Values(m.Movable())), func(s medium.Victim) bool {
 		if float64(s.Blocks-s.Live) < GarbageShare*float64(s.Blocks) {
 			return true
 		}
 		if s.Lane == catalog.Shards {
-			return !m.Encodes(s.Ordinal)
+			return !m.Encodes(s.Ordinal) || s.Compressed && !policy.Compress
 		}
-		return coded
+		return coded && (!policy.Compress || policy.NeedsShards() || m.Encodes(s.Ordinal))
 	})
 	slices.SortFunc(list, func(a, b medium.Victim) int { return cmp.Compare(a.Ordinal, b.Ordinal) })
 	return list

@@ -92,6 +92,8 @@ type reclaimer struct {
 	force     atomic.Bool  // a checkpoint is wanted, however short the log
 	forced    atomic.Int64 // nanoseconds of the clock, when one last was
 
+	encrypting atomic.Int32 // So many calls of Encrypt are under way.
+
 	warned atomic.Int64 // A failed compaction was last logged at this time, in nanoseconds of the clock.
 
 	sampled atomic.Int64 // The pool has counted this many bytes of reads and writes.

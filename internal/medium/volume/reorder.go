@@ -77,7 +77,7 @@ type pass struct {
 // add adds those of the segments that are movable, and reports whether all of them fit.
 func (p *pass) add(segments []atoll.Ordinal, movable map[atoll.Ordinal]medium.Victim, limit int64) bool {
 	for _, o := range segments {
-		if s, ok := movable[o]; ok {
+		if s, ok := movable[o]; ok && !s.Compressed {
 			if len(p.sources) == passSources || p.bytes+s.Live.Bytes() > limit {
 				return false
 			}

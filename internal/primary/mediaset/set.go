@@ -140,7 +140,8 @@ func (v *Set) MediumOptions() medium.Options {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log, Cache: v.tables,
-		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys, ManifestAfter: v.opts.ManifestAfter}
+		Compression: v.opts.Memory.Share(budget.Compression),
+		Metrics:     v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys, ManifestAfter: v.opts.ManifestAfter}
 }
 
 // VolumeOptions returns the options that a medium's working state and its versions have in common.

@@ -102,7 +102,7 @@ func (o *Handle) Summary() catalog.Summary {
 	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
 		s.Last = last.Number
 	}
-	s.Versions, s.Classes = len(naming.Visible(st)), o.medium.ClassSummary()
+	s.Versions, s.Classes, s.Compression = len(naming.Visible(st)), o.medium.ClassSummary(), o.medium.Compression()
 	return s
 }
 

@@ -51,11 +51,11 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 // mediaDescs are the metrics of mediaCollector.
 type mediaDescs struct {
-	ops, bytes, size, segments, pending, open, versions, views, imports, waited, files, fileTime *prometheus.Desc
+	ops, bytes, size, segments, pending, open, versions, views, imports, waited, files, fileTime, compression *prometheus.Desc
 }
 
 func (d *mediaDescs) all() []*prometheus.Desc {
-	return []*prometheus.Desc{d.ops, d.bytes, d.size, d.segments, d.pending, d.open, d.versions, d.views, d.imports, d.waited, d.files, d.fileTime}
+	return []*prometheus.Desc{d.ops, d.bytes, d.size, d.segments, d.pending, d.open, d.versions, d.views, d.imports, d.waited, d.files, d.fileTime, d.compression}
 }
 
 func newMediaDescs() mediaDescs {
@@ -72,6 +72,8 @@ func newMediaDescs() mediaDescs {
 		waited:   desc("media_limit_wait_seconds_total", "Total time that operations waited for rate limits since their medium was opened here.", "type", "name"),
 		files:    desc("files_ops_total", "Operations of clients on the files of file systems since these were opened here.", "name", "op"),
 		fileTime: desc("files_op_seconds_total", "Total time of operations on the files of file systems.", "name", "op"),
+
+		compression: desc("media_compression_bytes", "Live data in compressed segments (plain), what these take (stored), and data that is waiting or was not worth it (skipped); one replica.", "type", "name", "kind"),
 	}
 }
 
@@ -119,6 +121,11 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 		}
 		gauge(d.size, v.MappedBlocks*atoll.BlockSize, kind, name, "unique")
 		gauge(d.size, m.Stored+m.Log, kind, name, "stored")
+		if s := o.Medium().Compression(); rec.Policy.Compress || s.Stored > 0 {
+			for what, n := range map[string]int64{"plain": s.Plain, "stored": s.Stored, "waiting": s.Waiting, "skipped": s.Skipped} {
+				gauge(d.compression, n, kind, name, what)
+			}
+		}
 		seen, hidden := countVersions(o.Volume().Versions())
 		gauge(d.versions, seen, kind, name, "visible")
 		gauge(d.versions, hidden, kind, name, "hidden")

@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/storage/controller"
@@ -161,7 +162,7 @@ func (a *ReplicaAudit) revise(ctx context.Context, id atoll.MediumID, old, p cat
 			return err
 		}
 	}
-	rec.Policy = p
+	settings.ReplacePolicy(&rec, p)
 	if _, err := s.cat.UpdateMedium(ctx, rec); err != nil || p.Replicas == old.Replicas {
 		return err
 	}
@@ -228,7 +229,7 @@ func (s *Monitor) keepReplicas(ctx context.Context, o *mediaset.Handle) (incompl
 // mayRise reports whether the leader is going to raise a policy, or has yet to judge it.
 func (s *Monitor) mayRise(p catalog.Policy) bool {
 	st := s.cat.State()
-	return p.Replicas < catalog.DefaultReplicas && p.SealedCode().Data == 0 && p.Origin != catalog.OriginChosen &&
+	return p.Replicas < catalog.DefaultReplicas && !p.NeedsShards() && p.Origin != catalog.OriginChosen &&
 		p.Replicas < min(controller.DefaultCopies(st, 0), controller.DefaultCopies(st, LeaderReplicas(st)))
 }
 

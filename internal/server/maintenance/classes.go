@@ -24,8 +24,8 @@ const (
 	classLongest = time.Hour
 )
 
-// classMover opens the closed media whose data has to move to another disk class. Open ones see to that
-// themselves. One goroutine uses it.
+// classMover opens the closed media whose data has to move to another disk class, or to be compressed. Open ones
+// see to that themselves. One goroutine uses it.
 type classMover struct {
 	w      *Worker
 	after  string                   // The round continues after this name.
@@ -36,7 +36,10 @@ type classMover struct {
 // moveClasses runs a classMover while this process leads.
 func (w *Worker) moveClasses(ctx context.Context) {
 	c := &classMover{w: w, paused: map[atoll.MediumID]pause{}}
-	active := func() bool { return w.leadsVerified() && len(w.cat.State().Classes) > 0 }
+	active := func() bool {
+		st := w.cat.State()
+		return w.leadsVerified() && len(st.Classes)+len(st.Codes) > 0 // A medium that compresses has a code.
+	}
 	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})
 }
 
@@ -105,6 +108,9 @@ func targetsOf(st *catalog.State, p catalog.Policy) (can targets) {
 			can.replicas = writableNodes(st, n.Class, medium.MoveBelow) >= n.Nodes
 		}
 	}
+	if code := p.SealedCode(); p.Compress && p.ShardClass() == "" {
+		can.sealed = writableNodes(st, "", 1) >= code.Data+code.Parity
+	}
 	return can
 }
 
@@ -129,7 +135,7 @@ func (p pause) next(can targets, now time.Time) pause {
 
 // coolsEarly reports whether a medium's class is so full that its data goes to the cold class before its age.
 func coolsEarly(st *catalog.State, p catalog.Policy) bool {
-	return writableNodes(st, p.Class, medium.CoolEarly) < p.Replicas
+	return p.ColdClass != "" && writableNodes(st, p.Class, medium.CoolEarly) < p.Replicas
 }
 
 // writableNodes counts the nodes of a class ("" for all) that take writes and of which at most a part is in use.

@@ -190,10 +190,10 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(b.checkMinReplicas(int(r.MinReplicas)), b.checkExclusive(r.Exclusive)); err != nil {
+	if err := cmp.Or(b.checkMinReplicas(int(r.MinReplicas)), b.checkExclusive(r.Exclusive), b.checkCompression(r.Compress, kind)); err != nil {
 		return nil, err
 	}
-	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
+	classes := changeClasses(catalog.Classes{Compress: r.Compress}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
 	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
 		return nil, err
 	}
@@ -437,7 +437,7 @@ func describeOpen(v *atollv1.Volume, o *mediaset.Handle) {
 	addSummary(v, o.Summary())
 	// Neither Stored nor Log counts what open segments hold from before the mark, but all live data is in
 	// some segment.
-	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live)), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
+	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live-v.Compression.GetSavedBytes())), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
 	v.CodedBytes, v.RawBytes = proto.Int64(ms.Coded), proto.Int64(ms.Raw)
 	v.ReclaimableBytes, v.ShortSegments = proto.Int64(ms.Reclaimable), proto.Int32(int32(ms.Unverified))
 }

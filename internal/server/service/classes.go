@@ -24,14 +24,15 @@ func className(word string) string {
 	return word
 }
 
-// changeClasses returns c with the fields that a request has. Clearing the cold class also clears its age.
+// changeClasses returns c with the fields that a request has. Clearing the cold class also clears its age,
+// unless compression uses that.
 func changeClasses(c catalog.Classes, class, cold *string, after *durationpb.Duration) catalog.Classes {
 	if class != nil {
 		c.Class = className(*class)
 	}
 	if cold != nil {
 		c.ColdClass = className(*cold)
-		if c.ColdClass == "" {
+		if !c.Cools() {
 			c.ColdAfter = 0
 		}
 	}
@@ -131,7 +132,7 @@ func (b *Backend) classSpaces(st *catalog.State) (out []*atollv1.ClassSpace) {
 }
 
 func addClasses(v *atollv1.Volume, c catalog.Classes) {
-	v.DiskClass, v.ColdClass = c.Class, c.ColdClass
+	v.DiskClass, v.ColdClass, v.Compress = c.Class, c.ColdClass, c.Compress
 	if c.ColdAfter > 0 {
 		v.ColdAfter = durationpb.New(c.ColdAfter)
 	}
@@ -155,6 +156,9 @@ func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume
 	}
 	if q.Exclusive != nil {
 		minimum += fmt.Sprintf(", exclusive %t", *q.Exclusive)
+	}
+	if q.Compress != nil {
+		minimum += fmt.Sprintf(", compress %t", *q.Compress)
 	}
 	if q.Cache != nil {
 		minimum += ", cache " + v.GetCache()

@@ -61,13 +61,13 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	switch {
 	case r.Redundancy != "":
 		_, err = b.redundancy(r.Redundancy, 0)
-	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil && r.Exclusive == nil:
+	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil && r.Exclusive == nil && r.Compress == nil:
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive())); err != nil {
+	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive()), b.checkCompression(r.GetCompress(), "")); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)
@@ -76,13 +76,13 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 // changePolicy applies a request to a record.
 func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyRequest) (err error) {
 	now := settings.Of(*m)
-	p, classes := now.Redundancy, changeClasses(now.Classes, r.DiskClass, r.ColdClass, r.ColdAfter)
+	p, classes := now.Redundancy, changeClasses(withCompression(now.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
 	if r.Redundancy != "" {
 		if p, err = b.redundancy(r.Redundancy, 0); err != nil {
 			return err
 		}
 	}
-	if err := b.checkClasses(withClasses(p, classes), m.Policy); err != nil {
+	if err := cmp.Or(b.checkCompression(r.GetCompress(), m.Kind), b.checkClasses(withClasses(p, classes), m.Policy)); err != nil {
 		return err
 	}
 	return settings.Change(m, func(s *settings.Settings) {

@@ -295,8 +295,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		command := fmt.Sprintf("atoll schedule %s --lock %s", m.Name, atoll.FormatDuration(asked.ScheduleLock))
 		asked.ScheduleLock, notes = 0, append(notes, fmt.Sprintf("the schedule of %s locks nothing here until you run %q", m.Name, command))
 	}
-	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
-	asked.Classes, notes = classes, append(notes, dropped...)
+	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, withCompression(asked.Classes, new(false)))
+	classes, plain := b.restoredCompression(m, asked.Redundancy, classes, asked.Classes)
+	asked.Classes, notes = classes, append(append(notes, dropped...), plain...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {
 		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}

@@ -34,6 +34,7 @@ func addSummary(v *atollv1.Volume, s catalog.Summary) {
 	v.MappedBytes, v.Versions = proto.Int64(s.Mapped), proto.Int32(int32(s.Versions))
 	v.Last, v.Release = proto.Uint64(s.Last), proto.Uint64(s.Release)
 	addClassSummary(v, s.Classes)
+	v.Compression = compressionMessage(v.Compress, s.Compression)
 }
 
 // addHead fills in a medium's primary or, if it is idle, the figures that its head has.

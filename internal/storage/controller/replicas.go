@@ -7,7 +7,7 @@ import "github.com/atollstore/atoll/internal/catalog"
 // oldest ancestor, or itself.
 func RevisedPolicy(st *catalog.State, m, origin catalog.Medium, configured int) catalog.Policy {
 	p := m.Policy
-	if p.SealedCode().Data > 0 || p.Replicas >= defaultCopies {
+	if p.NeedsShards() || p.Replicas >= defaultCopies {
 		return p
 	}
 	if p.Origin == "" {

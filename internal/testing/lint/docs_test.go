@@ -27,6 +27,7 @@ var formats = []struct{ title, file string }{
 	{"Media: the segment table", "internal/medium/tableformat.go"},
 	{"Media: remaps", "internal/medium/remap.go"},
 	{"Media: coded segments", "internal/medium/encode.go"},
+	{"Media: compressed segments", "internal/medium/compressformat.go"},
 	{"Media: encryption", "internal/base/crypt/format.go"},
 	{"Volumes: the map", "internal/medium/volume/format.go"},
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},

@@ -48,6 +48,8 @@
  * @property {string} [health]
  * @property {string} [diskClass]
  * @property {string} [coldClass]
+ * @property {boolean} [compress]
+ * @property {{savedBytes?: string, plainBytes?: string}} [compression]
  */
 
 /**

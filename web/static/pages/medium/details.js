@@ -23,6 +23,16 @@ export function parentLink(parent) {
 
 /**
  * @param {Medium} medium
+ * @returns {string | undefined}
+ */
+function compressionLine({ compress, compression }) {
+  const state = compress ? 'on' : 'off'
+  if (Number(compression?.savedBytes) > 0) return `${state}; saves ${bytes(compression?.savedBytes)} of ${bytes(compression?.plainBytes)}`
+  return compress ? state : undefined
+}
+
+/**
+ * @param {Medium} medium
  * @param {import('./page.js').Edit} edit
  * @returns {HTMLElement[]}
  */
@@ -47,6 +57,7 @@ export function details(medium, edit) {
     setting('Redundancy', redundancy(medium.redundancy), changeRedundancy),
     setting('Minimum replicas', minimum, changeMinReplicas),
     ['Disk class', diskClasses(medium)],
+    ['Compression', compressionLine(medium)],
     setting('Schedule', describeSchedule(medium.schedule), changeSchedule),
     ['Last copy', medium.remoteCopies?.map(copyLine)],
     setting('Quota', medium.quotaBytes && bytes(medium.quotaBytes), isAdmin() && changeQuota),

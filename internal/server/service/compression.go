@@ -1,0 +1,84 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/naming"
+)
+
+// withCompression returns c with the setting that a request has. Without it and a cold class, the age goes too.
+func withCompression(c catalog.Classes, compress *bool) catalog.Classes {
+	if compress != nil {
+		c.Compress = *compress
+		if !c.Cools() {
+			c.ColdAfter = 0
+		}
+	}
+	return c
+}
+
+// checkCompression refuses to compress a kind of medium, or at the cluster's format level.
+func (b *Backend) checkCompression(compress bool, kind catalog.MediumKind) error {
+	if !compress {
+		return nil
+	}
+	if err := checkCompressible(kind); err != nil {
+		return err
+	}
+	return b.cat.State().RequireLevel(catalog.LevelCompression, "compression", atoll.ErrUnsupported)
+}
+
+func checkCompressible(kind catalog.MediumKind) error {
+	if kind == catalog.KindDB {
+		return api.WithHint(fmt.Errorf("compression is for volumes and file systems: %w", atoll.ErrInvalid), "a database compresses its tables already")
+	}
+	return nil
+}
+
+// restoredCompression returns the classes of a restored medium with the copy's compression, or a note if this cluster
+// cannot compress it.
+func (b *Backend) restoredCompression(m catalog.Medium, redundancy catalog.Policy, classes, copied catalog.Classes) (catalog.Classes, []string) {
+	if !copied.Compress {
+		return classes, nil
+	}
+	with := classes
+	with.Compress, with.ColdAfter = true, copied.ColdAfter
+	if b.checkCompression(true, m.Kind) != nil || withClasses(redundancy, with).CheckClasses() != nil {
+		return classes, []string{fmt.Sprintf("%s is not compressed here: its redundancy or the format level does not allow it", m.Name)}
+	}
+	return with, nil
+}
+
+// compressionMessage returns nil for a medium that neither asks for compression nor has compressed data.
+func compressionMessage(compress bool, s catalog.CompressionSummary) *atollv1.Compression {
+	if !compress && s.Stored == 0 {
+		return nil
+	}
+	return &atollv1.Compression{PlainBytes: s.Plain, StoredBytes: s.Stored, SavedBytes: s.Saved(), WaitingBytes: s.Waiting, SkippedBytes: s.Skipped}
+}
+
+// EstimateCompression implements api.Backend.
+func (b *Backend) EstimateCompression(ctx context.Context, r *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	return atPrimary(ctx, b, r, b.estimateCompressionHere)
+}
+
+func (b *Backend) estimateCompressionHere(ctx context.Context, rec catalog.Medium, _ *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	if err := checkCompressible(rec.Kind); err != nil {
+		return nil, err
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Release()
+	e, err := o.Volume().EstimateCompression(ctx)
+	if err != nil {
+		return nil, naming.Named(err, rec)
+	}
+	return &atollv1.EstimateCompressionResponse{PlainBytes: e.Plain, StoredBytes: e.Stored, SampledBytes: e.Sampled}, nil
+}
