@@ -6036,7 +6036,9 @@ type Volume struct {
 	Health               string                 `protobuf:"bytes,36,opt,name=health,proto3" json:"health,omitempty"`                                                            // healthy, degraded or critical
 	DiskClass            string                 `protobuf:"bytes,40,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"`                                     // the class of the nodes that take its writes; empty: any
 	ColdClass            string                 `protobuf:"bytes,41,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`                                     // the class that its sealed data goes to; empty: it stays
-	ColdAfter            *durationpb.Duration   `protobuf:"bytes,42,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`                                     // the age at which sealed data goes there
+	ColdAfter            *durationpb.Duration   `protobuf:"bytes,42,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`                                     // the age at which sealed data goes there, and is compressed
+	Compress             bool                   `protobuf:"varint,170,opt,name=compress,proto3" json:"compress,omitempty"`                                                      // its sealed data is compressed in the background
+	Compression          *Compression           `protobuf:"bytes,171,opt,name=compression,proto3" json:"compression,omitempty"`                                                 // absent if not known, or if it is off and nothing is compressed
 	ColdBytes            *int64                 `protobuf:"varint,43,opt,name=cold_bytes,json=coldBytes,proto3,oneof" json:"cold_bytes,omitempty"`                              // of log_bytes, on the cold class
 	MisplacedBytes       *int64                 `protobuf:"varint,44,opt,name=misplaced_bytes,json=misplacedBytes,proto3,oneof" json:"misplaced_bytes,omitempty"`               // of log_bytes, yet to move to its class
 	MinReplicas          int32                  `protobuf:"varint,45,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`                              // its own minimum, below which writes wait; 0: the cluster's
@@ -6405,6 +6407,20 @@ func (x *Volume) GetColdAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *Volume) GetCompress() bool {
+	if x != nil {
+		return x.Compress
+	}
+	return false
+}
+
+func (x *Volume) GetCompression() *Compression {
+	if x != nil {
+		return x.Compression
+	}
+	return nil
+}
+
 func (x *Volume) GetColdBytes() int64 {
 	if x != nil && x.ColdBytes != nil {
 		return *x.ColdBytes
@@ -6475,6 +6491,187 @@ func (x *Volume) GetScheduleSkipsUnchanged() bool {
 	return false
 }
 
+// What compression has made of a medium's own data, in bytes of one replica.
+type Compression struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PlainBytes    int64                  `protobuf:"varint,1,opt,name=plain_bytes,json=plainBytes,proto3" json:"plain_bytes,omitempty"`       // the live data in compressed segments
+	StoredBytes   int64                  `protobuf:"varint,2,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`    // those segments, with their indexes, padding and garbage
+	SavedBytes    int64                  `protobuf:"varint,3,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`       // the difference, or 0
+	WaitingBytes  int64                  `protobuf:"varint,4,opt,name=waiting_bytes,json=waitingBytes,proto3" json:"waiting_bytes,omitempty"` // not tried yet
+	SkippedBytes  int64                  `protobuf:"varint,5,opt,name=skipped_bytes,json=skippedBytes,proto3" json:"skipped_bytes,omitempty"` // not worth compressing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Compression) Reset() {
+	*x = Compression{}
+	mi := &file_atoll_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Compression) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Compression) ProtoMessage() {}
+
+func (x *Compression) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Compression.ProtoReflect.Descriptor instead.
+func (*Compression) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *Compression) GetPlainBytes() int64 {
+	if x != nil {
+		return x.PlainBytes
+	}
+	return 0
+}
+
+func (x *Compression) GetStoredBytes() int64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *Compression) GetSavedBytes() int64 {
+	if x != nil {
+		return x.SavedBytes
+	}
+	return 0
+}
+
+func (x *Compression) GetWaitingBytes() int64 {
+	if x != nil {
+		return x.WaitingBytes
+	}
+	return 0
+}
+
+func (x *Compression) GetSkippedBytes() int64 {
+	if x != nil {
+		return x.SkippedBytes
+	}
+	return 0
+}
+
+type EstimateCompressionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EstimateCompressionRequest) Reset() {
+	*x = EstimateCompressionRequest{}
+	mi := &file_atoll_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EstimateCompressionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EstimateCompressionRequest) ProtoMessage() {}
+
+func (x *EstimateCompressionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EstimateCompressionRequest.ProtoReflect.Descriptor instead.
+func (*EstimateCompressionRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *EstimateCompressionRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type EstimateCompressionResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PlainBytes    int64                  `protobuf:"varint,1,opt,name=plain_bytes,json=plainBytes,proto3" json:"plain_bytes,omitempty"`    // the data of the current state
+	StoredBytes   int64                  `protobuf:"varint,2,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"` // about what one replica of it would take
+	SampledBytes  int64                  `protobuf:"varint,3,opt,name=sampled_bytes,json=sampledBytes,proto3" json:"sampled_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EstimateCompressionResponse) Reset() {
+	*x = EstimateCompressionResponse{}
+	mi := &file_atoll_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EstimateCompressionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EstimateCompressionResponse) ProtoMessage() {}
+
+func (x *EstimateCompressionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EstimateCompressionResponse.ProtoReflect.Descriptor instead.
+func (*EstimateCompressionResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *EstimateCompressionResponse) GetPlainBytes() int64 {
+	if x != nil {
+		return x.PlainBytes
+	}
+	return 0
+}
+
+func (x *EstimateCompressionResponse) GetStoredBytes() int64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *EstimateCompressionResponse) GetSampledBytes() int64 {
+	if x != nil {
+		return x.SampledBytes
+	}
+	return 0
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -6488,7 +6685,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6500,7 +6697,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6513,7 +6710,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Attachment) GetId() string {
@@ -6565,7 +6762,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6774,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6787,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -6644,7 +6841,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6656,7 +6853,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6669,7 +6866,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -6689,7 +6886,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6701,7 +6898,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6714,7 +6911,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -6740,7 +6937,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6752,7 +6949,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6765,7 +6962,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -6785,7 +6982,7 @@ type FreezeVolumeRequest struct {
 
 func (x *FreezeVolumeRequest) Reset() {
 	*x = FreezeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6797,7 +6994,7 @@ func (x *FreezeVolumeRequest) String() string {
 func (*FreezeVolumeRequest) ProtoMessage() {}
 
 func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6810,7 +7007,7 @@ func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FreezeVolumeRequest) GetName() string {
@@ -6836,7 +7033,7 @@ type FreezeVolumeResponse struct {
 
 func (x *FreezeVolumeResponse) Reset() {
 	*x = FreezeVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6848,7 +7045,7 @@ func (x *FreezeVolumeResponse) String() string {
 func (*FreezeVolumeResponse) ProtoMessage() {}
 
 func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6861,7 +7058,7 @@ func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FreezeVolumeResponse) GetHosts() []string {
@@ -6881,7 +7078,7 @@ type ThawVolumeRequest struct {
 
 func (x *ThawVolumeRequest) Reset() {
 	*x = ThawVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6893,7 +7090,7 @@ func (x *ThawVolumeRequest) String() string {
 func (*ThawVolumeRequest) ProtoMessage() {}
 
 func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6906,7 +7103,7 @@ func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ThawVolumeRequest) GetName() string {
@@ -6931,7 +7128,7 @@ type ThawVolumeResponse struct {
 
 func (x *ThawVolumeResponse) Reset() {
 	*x = ThawVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6943,7 +7140,7 @@ func (x *ThawVolumeResponse) String() string {
 func (*ThawVolumeResponse) ProtoMessage() {}
 
 func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6956,7 +7153,7 @@ func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 type WatchFreezeRequest struct {
@@ -6971,7 +7168,7 @@ type WatchFreezeRequest struct {
 
 func (x *WatchFreezeRequest) Reset() {
 	*x = WatchFreezeRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6983,7 +7180,7 @@ func (x *WatchFreezeRequest) String() string {
 func (*WatchFreezeRequest) ProtoMessage() {}
 
 func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6996,7 +7193,7 @@ func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
 func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *WatchFreezeRequest) GetName() string {
@@ -7036,7 +7233,7 @@ type WatchFreezeResponse struct {
 
 func (x *WatchFreezeResponse) Reset() {
 	*x = WatchFreezeResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7048,7 +7245,7 @@ func (x *WatchFreezeResponse) String() string {
 func (*WatchFreezeResponse) ProtoMessage() {}
 
 func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7061,7 +7258,7 @@ func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
 func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *WatchFreezeResponse) GetId() string {
@@ -7089,13 +7286,14 @@ type CreateVolumeRequest struct {
 	ColdAfter     *durationpb.Duration   `protobuf:"bytes,14,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	MinReplicas   int32                  `protobuf:"varint,15,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"` // as in Volume
 	Exclusive     bool                   `protobuf:"varint,16,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                        // as in Volume
+	Compress      bool                   `protobuf:"varint,30,opt,name=compress,proto3" json:"compress,omitempty"`                          // as in Volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7305,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7318,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -7235,6 +7433,13 @@ func (x *CreateVolumeRequest) GetExclusive() bool {
 	return false
 }
 
+func (x *CreateVolumeRequest) GetCompress() bool {
+	if x != nil {
+		return x.Compress
+	}
+	return false
+}
+
 type SetRedundancyRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7246,13 +7451,14 @@ type SetRedundancyRequest struct {
 	MinReplicas   *int32               `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
 	Cache         *string              `protobuf:"bytes,7,opt,name=cache,proto3,oneof" json:"cache,omitempty"` // changes only between writeback and volatile, for new connections
 	Exclusive     *bool                `protobuf:"varint,8,opt,name=exclusive,proto3,oneof" json:"exclusive,omitempty"`
+	Compress      *bool                `protobuf:"varint,20,opt,name=compress,proto3,oneof" json:"compress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7264,7 +7470,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7277,7 +7483,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -7336,6 +7542,13 @@ func (x *SetRedundancyRequest) GetExclusive() bool {
 	return false
 }
 
+func (x *SetRedundancyRequest) GetCompress() bool {
+	if x != nil && x.Compress != nil {
+		return *x.Compress
+	}
+	return false
+}
+
 type RecoverVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7345,7 +7558,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7357,7 +7570,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7370,7 +7583,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -7390,7 +7603,7 @@ type SalvageVolumeRequest struct {
 
 func (x *SalvageVolumeRequest) Reset() {
 	*x = SalvageVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7615,7 @@ func (x *SalvageVolumeRequest) String() string {
 func (*SalvageVolumeRequest) ProtoMessage() {}
 
 func (x *SalvageVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7628,7 @@ func (x *SalvageVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageVolumeRequest.ProtoReflect.Descriptor instead.
 func (*SalvageVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SalvageVolumeRequest) GetName() string {
@@ -7442,7 +7655,7 @@ type SalvageVolumeResponse struct {
 
 func (x *SalvageVolumeResponse) Reset() {
 	*x = SalvageVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7454,7 +7667,7 @@ func (x *SalvageVolumeResponse) String() string {
 func (*SalvageVolumeResponse) ProtoMessage() {}
 
 func (x *SalvageVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7467,7 +7680,7 @@ func (x *SalvageVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageVolumeResponse.ProtoReflect.Descriptor instead.
 func (*SalvageVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SalvageVolumeResponse) GetLosses() []string {
@@ -7495,7 +7708,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7507,7 +7720,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7520,7 +7733,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -7555,7 +7768,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7567,7 +7780,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7580,7 +7793,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -7613,7 +7826,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7625,7 +7838,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7638,7 +7851,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -7657,7 +7870,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7669,7 +7882,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7682,7 +7895,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -7702,7 +7915,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7714,7 +7927,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7727,7 +7940,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -7754,7 +7967,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7766,7 +7979,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7779,7 +7992,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -7807,7 +8020,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7819,7 +8032,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7832,7 +8045,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -7868,7 +8081,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +8093,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +8106,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -7935,7 +8148,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7947,7 +8160,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7960,7 +8173,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -7995,7 +8208,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8007,7 +8220,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8020,7 +8233,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -8059,7 +8272,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8284,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8297,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -8164,7 +8377,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8176,7 +8389,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8189,7 +8402,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -8345,7 +8558,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8357,7 +8570,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8370,7 +8583,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -8417,7 +8630,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8429,7 +8642,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8442,7 +8655,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -8464,7 +8677,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8476,7 +8689,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8489,7 +8702,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -8521,7 +8734,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8533,7 +8746,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8546,7 +8759,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 type SettleGroupRequest struct {
@@ -8559,7 +8772,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8784,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8797,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -8614,7 +8827,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8626,7 +8839,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8639,7 +8852,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -8690,7 +8903,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8702,7 +8915,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8715,7 +8928,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -8768,7 +8981,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8780,7 +8993,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8793,7 +9006,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -8842,7 +9055,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8854,7 +9067,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8867,7 +9080,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -8902,7 +9115,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8914,7 +9127,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8927,7 +9140,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -8960,7 +9173,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8972,7 +9185,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8985,7 +9198,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -9005,7 +9218,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9017,7 +9230,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9030,7 +9243,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -9058,7 +9271,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9070,7 +9283,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9083,7 +9296,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -9121,7 +9334,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9133,7 +9346,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9146,7 +9359,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -9200,7 +9413,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9212,7 +9425,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9225,7 +9438,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -9245,7 +9458,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9257,7 +9470,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9270,7 +9483,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -9296,7 +9509,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9308,7 +9521,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9321,7 +9534,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -9344,7 +9557,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9356,7 +9569,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9369,7 +9582,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Child) GetName() string {
@@ -9421,7 +9634,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9433,7 +9646,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9446,7 +9659,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -9503,7 +9716,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9515,7 +9728,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9528,7 +9741,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -9570,7 +9783,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9582,7 +9795,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9595,7 +9808,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -9630,7 +9843,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9642,7 +9855,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9655,7 +9868,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -9692,7 +9905,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9704,7 +9917,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9717,7 +9930,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -9759,7 +9972,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9771,7 +9984,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9784,7 +9997,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -9821,7 +10034,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9833,7 +10046,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9846,7 +10059,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -9895,7 +10108,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9907,7 +10120,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9920,7 +10133,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -9958,7 +10171,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9970,7 +10183,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9983,7 +10196,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -10038,7 +10251,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10050,7 +10263,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10063,7 +10276,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -10088,7 +10301,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10100,7 +10313,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10113,7 +10326,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 type KeepImportRequest struct {
@@ -10126,7 +10339,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10138,7 +10351,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10151,7 +10364,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -10176,7 +10389,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10401,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10201,7 +10414,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 type Entry struct {
@@ -10230,7 +10443,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10242,7 +10455,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10255,7 +10468,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Entry) GetPath() string {
@@ -10388,7 +10601,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10400,7 +10613,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10413,7 +10626,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -10446,7 +10659,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10458,7 +10671,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10471,7 +10684,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -10489,7 +10702,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10501,7 +10714,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10514,7 +10727,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 type ListDirectoryRequest struct {
@@ -10529,7 +10742,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10541,7 +10754,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10554,7 +10767,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -10595,7 +10808,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10607,7 +10820,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10620,7 +10833,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -10647,7 +10860,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10659,7 +10872,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10672,7 +10885,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -10701,7 +10914,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +10926,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10726,7 +10939,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -10770,7 +10983,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10782,7 +10995,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10795,7 +11008,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Grant) GetPath() string {
@@ -10844,7 +11057,7 @@ type SetGrantRequest struct {
 
 func (x *SetGrantRequest) Reset() {
 	*x = SetGrantRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10856,7 +11069,7 @@ func (x *SetGrantRequest) String() string {
 func (*SetGrantRequest) ProtoMessage() {}
 
 func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10869,7 +11082,7 @@ func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGrantRequest.ProtoReflect.Descriptor instead.
 func (*SetGrantRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *SetGrantRequest) GetPath() string {
@@ -10902,7 +11115,7 @@ type ListGrantsRequest struct {
 
 func (x *ListGrantsRequest) Reset() {
 	*x = ListGrantsRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10914,7 +11127,7 @@ func (x *ListGrantsRequest) String() string {
 func (*ListGrantsRequest) ProtoMessage() {}
 
 func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10927,7 +11140,7 @@ func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsRequest.ProtoReflect.Descriptor instead.
 func (*ListGrantsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *ListGrantsRequest) GetPath() string {
@@ -10946,7 +11159,7 @@ type ListGrantsResponse struct {
 
 func (x *ListGrantsResponse) Reset() {
 	*x = ListGrantsResponse{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10958,7 +11171,7 @@ func (x *ListGrantsResponse) String() string {
 func (*ListGrantsResponse) ProtoMessage() {}
 
 func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10971,7 +11184,7 @@ func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsResponse.ProtoReflect.Descriptor instead.
 func (*ListGrantsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *ListGrantsResponse) GetGrants() []*Grant {
@@ -10991,7 +11204,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11003,7 +11216,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11016,7 +11229,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -11043,7 +11256,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11055,7 +11268,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11068,7 +11281,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -11100,7 +11313,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11112,7 +11325,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11125,7 +11338,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -11181,7 +11394,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11193,7 +11406,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11206,7 +11419,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -11241,7 +11454,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11253,7 +11466,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11266,7 +11479,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -11300,7 +11513,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11312,7 +11525,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11325,7 +11538,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -11352,7 +11565,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11364,7 +11577,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11377,7 +11590,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -11415,7 +11628,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11427,7 +11640,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11440,7 +11653,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -11545,7 +11758,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11557,7 +11770,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11570,7 +11783,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -11604,7 +11817,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11616,7 +11829,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11629,7 +11842,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -11656,7 +11869,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +11881,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11681,7 +11894,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -11710,7 +11923,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11722,7 +11935,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11735,7 +11948,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -11777,7 +11990,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11789,7 +12002,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11802,7 +12015,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -11837,7 +12050,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11849,7 +12062,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11862,7 +12075,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -11903,7 +12116,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11915,7 +12128,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11928,7 +12141,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *User) GetName() string {
@@ -12008,7 +12221,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12020,7 +12233,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12033,7 +12246,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -12086,7 +12299,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12098,7 +12311,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12111,7 +12324,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 type ListUsersResponse struct {
@@ -12123,7 +12336,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12135,7 +12348,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12148,7 +12361,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -12170,7 +12383,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12182,7 +12395,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12195,7 +12408,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -12236,7 +12449,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12248,7 +12461,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12261,7 +12474,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -12288,7 +12501,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12300,7 +12513,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12313,7 +12526,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -12342,7 +12555,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12354,7 +12567,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12367,7 +12580,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -12407,7 +12620,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12419,7 +12632,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12432,7 +12645,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -12450,7 +12663,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12462,7 +12675,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12475,7 +12688,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 type Task struct {
@@ -12498,7 +12711,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12510,7 +12723,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12523,7 +12736,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *Task) GetId() string {
@@ -12619,7 +12832,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12631,7 +12844,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12644,7 +12857,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -12663,7 +12876,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12675,7 +12888,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12688,7 +12901,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -12707,7 +12920,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12719,7 +12932,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12732,7 +12945,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -12751,7 +12964,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12763,7 +12976,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12776,7 +12989,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -12811,7 +13024,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12823,7 +13036,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12836,7 +13049,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *Remote) GetName() string {
@@ -12982,7 +13195,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12994,7 +13207,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13007,7 +13220,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -13128,7 +13341,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13140,7 +13353,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13153,7 +13366,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -13211,7 +13424,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13223,7 +13436,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13236,7 +13449,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Copy) GetId() string {
@@ -13382,7 +13595,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13394,7 +13607,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13407,7 +13620,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -13479,7 +13692,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13491,7 +13704,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13504,7 +13717,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -13559,7 +13772,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13571,7 +13784,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13584,7 +13797,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -13653,7 +13866,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13665,7 +13878,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13678,7 +13891,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -13705,7 +13918,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13717,7 +13930,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13730,7 +13943,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -13755,7 +13968,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13767,7 +13980,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13780,7 +13993,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 type ListRemotesRequest struct {
@@ -13791,7 +14004,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13803,7 +14016,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13816,7 +14029,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 type ListRemotesResponse struct {
@@ -13830,7 +14043,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13842,7 +14055,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13855,7 +14068,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -13889,7 +14102,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13901,7 +14114,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13914,7 +14127,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -13941,7 +14154,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13953,7 +14166,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13966,7 +14179,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -13991,7 +14204,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14003,7 +14216,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14016,7 +14229,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 type CopyToRemoteRequest struct {
@@ -14030,7 +14243,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14042,7 +14255,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14055,7 +14268,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -14092,7 +14305,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14104,7 +14317,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14117,7 +14330,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -14177,7 +14390,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14189,7 +14402,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14202,7 +14415,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -14307,7 +14520,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14319,7 +14532,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14332,7 +14545,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -14366,7 +14579,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14378,7 +14591,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14391,7 +14604,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -14467,7 +14680,7 @@ type ListExpiringCopiesRequest struct {
 
 func (x *ListExpiringCopiesRequest) Reset() {
 	*x = ListExpiringCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14479,7 +14692,7 @@ func (x *ListExpiringCopiesRequest) String() string {
 func (*ListExpiringCopiesRequest) ProtoMessage() {}
 
 func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14492,7 +14705,7 @@ func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
@@ -14519,7 +14732,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14531,7 +14744,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14544,7 +14757,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -14572,7 +14785,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14584,7 +14797,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14597,7 +14810,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -14630,7 +14843,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14642,7 +14855,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14655,7 +14868,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -14673,7 +14886,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14685,7 +14898,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14698,7 +14911,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 type ListRemoteRulesRequest struct {
@@ -14709,7 +14922,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14721,7 +14934,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14734,7 +14947,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 type ListRemoteRulesResponse struct {
@@ -14747,7 +14960,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14759,7 +14972,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14772,7 +14985,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -14799,7 +15012,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14811,7 +15024,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14824,7 +15037,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -14852,7 +15065,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14864,7 +15077,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14877,7 +15090,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -14915,7 +15128,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14927,7 +15140,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14940,7 +15153,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -14991,7 +15204,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15003,7 +15216,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15016,7 +15229,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -15069,7 +15282,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15081,7 +15294,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15094,7 +15307,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -15149,7 +15362,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15161,7 +15374,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15174,7 +15387,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -15203,7 +15416,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15215,7 +15428,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15228,7 +15441,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -15279,7 +15492,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15291,7 +15504,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15304,7 +15517,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -15404,7 +15617,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15416,7 +15629,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15429,7 +15642,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -15483,7 +15696,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15495,7 +15708,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15508,7 +15721,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *MountRequest) GetName() string {
@@ -15566,7 +15779,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15578,7 +15791,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15591,7 +15804,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *MountInfo) GetName() string {
@@ -15639,7 +15852,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15651,7 +15864,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15664,7 +15877,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -15689,7 +15902,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15701,7 +15914,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15714,7 +15927,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 type ListMountsRequest struct {
@@ -15725,7 +15938,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15737,7 +15950,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15750,7 +15963,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 type ListMountsResponse struct {
@@ -15762,7 +15975,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15774,7 +15987,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15787,7 +16000,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -15806,7 +16019,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15818,7 +16031,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15831,7 +16044,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -15853,7 +16066,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15865,7 +16078,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15878,7 +16091,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -15929,7 +16142,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15941,7 +16154,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15954,7 +16167,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -16051,7 +16264,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16063,7 +16276,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16076,7 +16289,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -16102,7 +16315,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16114,7 +16327,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16127,7 +16340,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -16146,7 +16359,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16158,7 +16371,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16171,7 +16384,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -16189,7 +16402,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16201,7 +16414,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16214,7 +16427,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -16235,7 +16448,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16247,7 +16460,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16260,7 +16473,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -16335,7 +16548,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16560,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16360,7 +16573,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -16386,7 +16599,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16398,7 +16611,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16411,7 +16624,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -16477,7 +16690,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16489,7 +16702,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16502,7 +16715,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -16598,7 +16811,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16610,7 +16823,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16623,7 +16836,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -16644,7 +16857,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16656,7 +16869,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16669,7 +16882,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -16709,7 +16922,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16721,7 +16934,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16734,7 +16947,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *Client) GetProtocol() string {
@@ -16818,7 +17031,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16830,7 +17043,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16843,7 +17056,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *Mirror) GetName() string {
@@ -16980,7 +17193,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16992,7 +17205,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17005,7 +17218,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -17066,7 +17279,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17078,7 +17291,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17091,7 +17304,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -17110,7 +17323,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17122,7 +17335,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17135,7 +17348,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -17155,7 +17368,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17167,7 +17380,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17180,7 +17393,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -17208,7 +17421,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17220,7 +17433,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17233,7 +17446,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -17267,7 +17480,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17279,7 +17492,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17292,7 +17505,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -17318,7 +17531,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17330,7 +17543,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17343,7 +17556,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -17362,7 +17575,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17374,7 +17587,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17387,7 +17600,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -17407,7 +17620,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17419,7 +17632,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17432,7 +17645,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -17459,7 +17672,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17471,7 +17684,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17484,7 +17697,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -17510,7 +17723,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17522,7 +17735,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17535,7 +17748,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -17557,7 +17770,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17569,7 +17782,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17582,7 +17795,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -17623,7 +17836,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17635,7 +17848,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17648,7 +17861,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -17680,7 +17893,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17692,7 +17905,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17705,7 +17918,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -17771,7 +17984,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17783,7 +17996,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17796,7 +18009,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -17849,7 +18062,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17861,7 +18074,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17874,7 +18087,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -17940,7 +18153,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17952,7 +18165,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17965,7 +18178,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -18022,7 +18235,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18034,7 +18247,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18047,7 +18260,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -18086,7 +18299,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18098,7 +18311,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18111,7 +18324,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 type GetMirrorPagesRequest struct {
@@ -18128,7 +18341,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18140,7 +18353,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18153,7 +18366,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -18211,7 +18424,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18223,7 +18436,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18236,7 +18449,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -18281,7 +18494,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18293,7 +18506,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18306,7 +18519,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -18360,7 +18573,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18372,7 +18585,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18385,7 +18598,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -18406,7 +18619,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18418,7 +18631,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18431,7 +18644,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -18469,7 +18682,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18481,7 +18694,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18494,7 +18707,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -18552,7 +18765,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18564,7 +18777,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18577,7 +18790,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -18614,7 +18827,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18626,7 +18839,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18639,7 +18852,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 func (x *Key) GetKey() []byte {
@@ -18690,7 +18903,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18702,7 +18915,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18715,7 +18928,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -18765,7 +18978,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18777,7 +18990,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18790,7 +19003,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{283}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -18837,7 +19050,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18849,7 +19062,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18862,7 +19075,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{281}
+	return file_atoll_proto_rawDescGZIP(), []int{284}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -18925,7 +19138,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18937,7 +19150,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18950,7 +19163,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{282}
+	return file_atoll_proto_rawDescGZIP(), []int{285}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -18983,7 +19196,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18995,7 +19208,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19008,7 +19221,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{283}
+	return file_atoll_proto_rawDescGZIP(), []int{286}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -19026,7 +19239,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19038,7 +19251,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19051,7 +19264,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{284}
+	return file_atoll_proto_rawDescGZIP(), []int{287}
 }
 
 type AddNodeResponse struct {
@@ -19064,7 +19277,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19076,7 +19289,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19089,7 +19302,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{285}
+	return file_atoll_proto_rawDescGZIP(), []int{288}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -19121,7 +19334,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19133,7 +19346,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19146,7 +19359,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{286}
+	return file_atoll_proto_rawDescGZIP(), []int{289}
 }
 
 func (x *AccessKey) GetId() string {
@@ -19215,7 +19428,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19227,7 +19440,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19240,7 +19453,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{287}
+	return file_atoll_proto_rawDescGZIP(), []int{290}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -19302,7 +19515,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19314,7 +19527,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19327,7 +19540,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{288}
+	return file_atoll_proto_rawDescGZIP(), []int{291}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -19352,7 +19565,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19364,7 +19577,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19377,7 +19590,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{289}
+	return file_atoll_proto_rawDescGZIP(), []int{292}
 }
 
 type ListAccessKeysResponse struct {
@@ -19389,7 +19602,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19401,7 +19614,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19414,7 +19627,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{290}
+	return file_atoll_proto_rawDescGZIP(), []int{293}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -19433,7 +19646,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19445,7 +19658,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19458,7 +19671,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{291}
+	return file_atoll_proto_rawDescGZIP(), []int{294}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -19930,7 +20143,7 @@ const file_atoll_proto_rawDesc = "" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\b \x01(\x03R\tfreeBytes\x12\x1c\n" +
-	"\tdirectory\x18\t \x01(\tR\tdirectory\"\xe3\x11\n" +
+	"\tdirectory\x18\t \x01(\tR\tdirectory\"\xba\x12\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -19996,7 +20209,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"cold_class\x18) \x01(\tR\tcoldClass\x128\n" +
 	"\n" +
-	"cold_after\x18* \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12\"\n" +
+	"cold_after\x18* \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12\x1b\n" +
+	"\bcompress\x18\xaa\x01 \x01(\bR\bcompress\x128\n" +
+	"\vcompression\x18\xab\x01 \x01(\v2\x15.atoll.v1.CompressionR\vcompression\x12\"\n" +
 	"\n" +
 	"cold_bytes\x18+ \x01(\x03H\vR\tcoldBytes\x88\x01\x01\x12,\n" +
 	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x12!\n" +
@@ -20026,7 +20241,22 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"_raw_bytesB\r\n" +
 	"\v_cold_bytesB\x12\n" +
-	"\x10_misplaced_bytes\"\xa2\x01\n" +
+	"\x10_misplaced_bytes\"\xbc\x01\n" +
+	"\vCompression\x12\x1f\n" +
+	"\vplain_bytes\x18\x01 \x01(\x03R\n" +
+	"plainBytes\x12!\n" +
+	"\fstored_bytes\x18\x02 \x01(\x03R\vstoredBytes\x12\x1f\n" +
+	"\vsaved_bytes\x18\x03 \x01(\x03R\n" +
+	"savedBytes\x12#\n" +
+	"\rwaiting_bytes\x18\x04 \x01(\x03R\fwaitingBytes\x12#\n" +
+	"\rskipped_bytes\x18\x05 \x01(\x03R\fskippedBytes\"0\n" +
+	"\x1aEstimateCompressionRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x86\x01\n" +
+	"\x1bEstimateCompressionResponse\x12\x1f\n" +
+	"\vplain_bytes\x18\x01 \x01(\x03R\n" +
+	"plainBytes\x12!\n" +
+	"\fstored_bytes\x18\x02 \x01(\x03R\vstoredBytes\x12#\n" +
+	"\rsampled_bytes\x18\x03 \x01(\x03R\fsampledBytes\"\xa2\x01\n" +
 	"\n" +
 	"Attachment\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -20063,7 +20293,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
 	"\x13WatchFreezeResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xf6\x04\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x92\x05\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -20090,10 +20320,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"cold_after\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12!\n" +
 	"\fmin_replicas\x18\x0f \x01(\x05R\vminReplicas\x12\x1c\n" +
-	"\texclusive\x18\x10 \x01(\bR\texclusive\x1a=\n" +
+	"\texclusive\x18\x10 \x01(\bR\texclusive\x12\x1a\n" +
+	"\bcompress\x18\x1e \x01(\bR\bcompress\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x03\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -20107,13 +20338,15 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
 	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01\x12\x19\n" +
 	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01\x12!\n" +
-	"\texclusive\x18\b \x01(\bH\x04R\texclusive\x88\x01\x01B\r\n" +
+	"\texclusive\x18\b \x01(\bH\x04R\texclusive\x88\x01\x01\x12\x1f\n" +
+	"\bcompress\x18\x14 \x01(\bH\x05R\bcompress\x88\x01\x01B\r\n" +
 	"\v_disk_classB\r\n" +
 	"\v_cold_classB\x0f\n" +
 	"\r_min_replicasB\b\n" +
 	"\x06_cacheB\f\n" +
 	"\n" +
-	"_exclusive\"*\n" +
+	"_exclusiveB\v\n" +
+	"\t_compress\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
 	"\x14SalvageVolumeRequest\x12\x12\n" +
@@ -21146,7 +21379,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xd6\t\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xba\n" +
+	"\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -21156,7 +21390,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fResizeVolume\x12\x1d.atoll.v1.ResizeVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
 	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
-	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12A\n" +
+	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12b\n" +
+	"\x13EstimateCompression\x12$.atoll.v1.EstimateCompressionRequest\x1a%.atoll.v1.EstimateCompressionResponse\x12A\n" +
 	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12P\n" +
 	"\rSalvageVolume\x12\x1e.atoll.v1.SalvageVolumeRequest\x1a\x1f.atoll.v1.SalvageVolumeResponse\x12;\n" +
 	"\n" +
@@ -21297,7 +21532,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 301)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 304)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -21394,702 +21629,708 @@ var file_atoll_proto_goTypes = []any{
 	(*OperationLoad)(nil),                   // 92: atoll.v1.OperationLoad
 	(*NodeLoad)(nil),                        // 93: atoll.v1.NodeLoad
 	(*Volume)(nil),                          // 94: atoll.v1.Volume
-	(*Attachment)(nil),                      // 95: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),             // 96: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),            // 97: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),              // 98: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),             // 99: atoll.v1.FenceVolumeResponse
-	(*FreezeVolumeRequest)(nil),             // 100: atoll.v1.FreezeVolumeRequest
-	(*FreezeVolumeResponse)(nil),            // 101: atoll.v1.FreezeVolumeResponse
-	(*ThawVolumeRequest)(nil),               // 102: atoll.v1.ThawVolumeRequest
-	(*ThawVolumeResponse)(nil),              // 103: atoll.v1.ThawVolumeResponse
-	(*WatchFreezeRequest)(nil),              // 104: atoll.v1.WatchFreezeRequest
-	(*WatchFreezeResponse)(nil),             // 105: atoll.v1.WatchFreezeResponse
-	(*CreateVolumeRequest)(nil),             // 106: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),            // 107: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),            // 108: atoll.v1.RecoverVolumeRequest
-	(*SalvageVolumeRequest)(nil),            // 109: atoll.v1.SalvageVolumeRequest
-	(*SalvageVolumeResponse)(nil),           // 110: atoll.v1.SalvageVolumeResponse
-	(*MoveVolumeRequest)(nil),               // 111: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),              // 112: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),               // 113: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),              // 114: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),             // 115: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),                // 116: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),             // 117: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),             // 118: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),            // 119: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),              // 120: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),             // 121: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                         // 122: atoll.v1.Version
-	(*CreateVersionRequest)(nil),            // 123: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),           // 124: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),                // 125: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),               // 126: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),              // 127: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),             // 128: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),            // 129: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),            // 130: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),            // 131: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),           // 132: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),           // 133: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),           // 134: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),          // 135: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),             // 136: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),                  // 137: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),             // 138: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),            // 139: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                           // 140: atoll.v1.Child
-	(*DiffRequest)(nil),                     // 141: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),                    // 142: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                       // 143: atoll.v1.KeyChange
-	(*Extent)(nil),                          // 144: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),              // 145: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),             // 146: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),              // 147: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),             // 148: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),             // 149: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),              // 150: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),             // 151: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),               // 152: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),              // 153: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                           // 154: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),            // 155: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),          // 156: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),         // 157: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),            // 158: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),           // 159: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),                 // 160: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),                   // 161: atoll.v1.RenameRequest
-	(*Grant)(nil),                           // 162: atoll.v1.Grant
-	(*SetGrantRequest)(nil),                 // 163: atoll.v1.SetGrantRequest
-	(*ListGrantsRequest)(nil),               // 164: atoll.v1.ListGrantsRequest
-	(*ListGrantsResponse)(nil),              // 165: atoll.v1.ListGrantsResponse
-	(*ChangeOwnerRequest)(nil),              // 166: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),            // 167: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                          // 168: atoll.v1.Limits
-	(*Limit)(nil),                           // 169: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),                 // 170: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                           // 171: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),                // 172: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                      // 173: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),              // 174: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),                // 175: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),               // 176: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),             // 177: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),               // 178: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),              // 179: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                            // 180: atoll.v1.User
-	(*CreateUserRequest)(nil),               // 181: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),                // 182: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 183: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),               // 184: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),             // 185: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),              // 186: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),             // 187: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),               // 188: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),              // 189: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                            // 190: atoll.v1.Task
-	(*ListTasksRequest)(nil),                // 191: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 192: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),                  // 193: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),               // 194: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                          // 195: atoll.v1.Remote
-	(*CopyState)(nil),                       // 196: atoll.v1.CopyState
-	(*RemoteSummary)(nil),                   // 197: atoll.v1.RemoteSummary
-	(*Copy)(nil),                            // 198: atoll.v1.Copy
-	(*RemoteWork)(nil),                      // 199: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),                     // 200: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),                 // 201: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),                // 202: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),              // 203: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),             // 204: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),              // 205: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),             // 206: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),            // 207: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),             // 208: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),            // 209: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),             // 210: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),        // 211: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                      // 212: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),                // 213: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),            // 214: atoll.v1.SetRemoteRuleRequest
-	(*ListExpiringCopiesRequest)(nil),       // 215: atoll.v1.ListExpiringCopiesRequest
-	(*SetRemoteRuleResponse)(nil),           // 216: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),         // 217: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),         // 218: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),        // 219: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),          // 220: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),         // 221: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),               // 222: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 223: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),                     // 224: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),           // 225: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),                     // 226: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                       // 227: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),             // 228: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),        // 229: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),              // 230: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),                    // 231: atoll.v1.MountRequest
-	(*MountInfo)(nil),                       // 232: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),                  // 233: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),                 // 234: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),               // 235: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),              // 236: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),               // 237: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),              // 238: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),                    // 239: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),               // 240: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),        // 241: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil),       // 242: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),              // 243: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),             // 244: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),          // 245: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 246: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 247: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 248: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 249: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 250: atoll.v1.Client
-	(*Mirror)(nil),                          // 251: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 252: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 253: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 254: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 255: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 256: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 257: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 258: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 259: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 260: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 261: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 262: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 263: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 264: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 265: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 266: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 267: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 268: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 269: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 270: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 271: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 272: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 273: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 274: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 275: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 276: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 277: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 278: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 279: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 280: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 281: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 282: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 283: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 284: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 285: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 286: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 287: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 288: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 289: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 290: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 291: atoll.v1.RevokeAccessKeyRequest
-	nil,                                     // 292: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 293: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 294: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 295: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 296: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 297: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 298: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 299: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 300: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 301: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 302: google.protobuf.Timestamp
+	(*Compression)(nil),                     // 95: atoll.v1.Compression
+	(*EstimateCompressionRequest)(nil),      // 96: atoll.v1.EstimateCompressionRequest
+	(*EstimateCompressionResponse)(nil),     // 97: atoll.v1.EstimateCompressionResponse
+	(*Attachment)(nil),                      // 98: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),             // 99: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),            // 100: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),              // 101: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),             // 102: atoll.v1.FenceVolumeResponse
+	(*FreezeVolumeRequest)(nil),             // 103: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),            // 104: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),               // 105: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),              // 106: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),              // 107: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),             // 108: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),             // 109: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),            // 110: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),            // 111: atoll.v1.RecoverVolumeRequest
+	(*SalvageVolumeRequest)(nil),            // 112: atoll.v1.SalvageVolumeRequest
+	(*SalvageVolumeResponse)(nil),           // 113: atoll.v1.SalvageVolumeResponse
+	(*MoveVolumeRequest)(nil),               // 114: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),              // 115: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),               // 116: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),              // 117: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),             // 118: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),                // 119: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),             // 120: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),             // 121: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),            // 122: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),              // 123: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),             // 124: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                         // 125: atoll.v1.Version
+	(*CreateVersionRequest)(nil),            // 126: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),           // 127: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),                // 128: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),               // 129: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),              // 130: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),             // 131: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),            // 132: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),            // 133: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),            // 134: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),           // 135: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),           // 136: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),           // 137: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),          // 138: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),             // 139: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),                  // 140: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),             // 141: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),            // 142: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                           // 143: atoll.v1.Child
+	(*DiffRequest)(nil),                     // 144: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),                    // 145: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                       // 146: atoll.v1.KeyChange
+	(*Extent)(nil),                          // 147: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),              // 148: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),             // 149: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),              // 150: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),             // 151: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),             // 152: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),              // 153: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),             // 154: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),               // 155: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),              // 156: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                           // 157: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),            // 158: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),          // 159: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),         // 160: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),            // 161: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),           // 162: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),                 // 163: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),                   // 164: atoll.v1.RenameRequest
+	(*Grant)(nil),                           // 165: atoll.v1.Grant
+	(*SetGrantRequest)(nil),                 // 166: atoll.v1.SetGrantRequest
+	(*ListGrantsRequest)(nil),               // 167: atoll.v1.ListGrantsRequest
+	(*ListGrantsResponse)(nil),              // 168: atoll.v1.ListGrantsResponse
+	(*ChangeOwnerRequest)(nil),              // 169: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),            // 170: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                          // 171: atoll.v1.Limits
+	(*Limit)(nil),                           // 172: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),                 // 173: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                           // 174: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),                // 175: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                      // 176: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),              // 177: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),                // 178: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),               // 179: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),             // 180: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),               // 181: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),              // 182: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                            // 183: atoll.v1.User
+	(*CreateUserRequest)(nil),               // 184: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 185: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 186: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 187: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 188: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 189: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 190: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 191: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 192: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 193: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 194: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 195: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 196: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 197: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 198: atoll.v1.Remote
+	(*CopyState)(nil),                       // 199: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 200: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 201: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 202: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 203: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 204: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 205: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 206: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 207: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 208: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 209: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 210: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 211: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 212: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 213: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 214: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 215: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 216: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 217: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 218: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 219: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 220: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 221: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 222: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 223: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 224: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 225: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 226: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 227: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 228: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 229: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 230: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 231: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 232: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 233: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 234: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 235: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 236: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 237: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 238: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 239: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 240: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 241: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 242: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 243: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 244: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 245: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 246: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 247: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),          // 248: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 249: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 250: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 251: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 252: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 253: atoll.v1.Client
+	(*Mirror)(nil),                          // 254: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 255: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 256: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 257: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 258: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 259: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 260: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 261: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 262: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 263: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 264: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 265: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 266: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 267: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 268: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 269: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 270: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 271: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 272: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 273: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 274: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 275: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 276: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 277: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 278: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 279: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 280: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 281: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 282: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 283: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 284: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 285: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 286: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 287: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 288: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 289: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 290: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 291: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 292: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 293: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 294: atoll.v1.RevokeAccessKeyRequest
+	nil,                                     // 295: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 296: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 297: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 298: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 299: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 300: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 301: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 302: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 303: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 304: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 305: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	301, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	302, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	304, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	305, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	32,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	302, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	305, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	28,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	29,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	30,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	27,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	197, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	213, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	200, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	216, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	27,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	31,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	27,  // 15: atoll.v1.ResumeDeletionResponse.problems:type_name -> atoll.v1.Problem
 	24,  // 16: atoll.v1.ResumeDeletionResponse.due:type_name -> atoll.v1.DueDeletion
-	302, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
+	305, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
 	27,  // 18: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	301, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	302, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	302, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	304, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	305, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	305, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	35,  // 22: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	301, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	302, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	304, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	305, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	36,  // 25: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	43,  // 26: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	49,  // 27: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	301, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	304, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	56,  // 29: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	301, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	302, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	304, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	305, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	63,  // 32: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	78,  // 33: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	74,  // 34: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	302, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	302, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	301, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	302, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	302, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	305, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	305, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	304, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	305, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	305, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	82,  // 40: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	302, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	302, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	302, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	302, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	302, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	305, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	305, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	305, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	305, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	305, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	91,  // 46: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	93,  // 47: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	92,  // 48: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	301, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	301, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	302, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	292, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	168, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	302, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	95,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	196, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	301, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	302, // 58: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
-	301, // 59: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
-	302, // 60: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	95,  // 61: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	95,  // 62: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	293, // 63: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	168, // 64: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	301, // 65: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	301, // 66: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
-	94,  // 67: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	94,  // 68: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	302, // 69: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 70: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	294, // 71: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	302, // 72: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
-	295, // 73: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	122, // 74: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	123, // 75: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	122, // 76: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	302, // 77: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
-	122, // 78: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	122, // 79: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	122, // 80: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	296, // 81: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	140, // 82: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	144, // 83: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	143, // 84: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	301, // 85: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
-	301, // 86: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
-	297, // 87: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	302, // 88: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	298, // 89: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	154, // 90: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	162, // 91: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	299, // 92: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	169, // 93: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	169, // 94: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	169, // 95: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	169, // 96: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	169, // 97: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	169, // 98: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	168, // 99: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	302, // 100: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	302, // 101: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	302, // 102: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	302, // 103: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
-	302, // 104: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	173, // 105: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	302, // 106: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	302, // 107: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	180, // 108: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	301, // 109: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	302, // 110: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	302, // 111: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	302, // 112: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	199, // 113: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	190, // 114: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	224, // 115: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	302, // 116: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	302, // 117: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	302, // 118: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	301, // 119: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	196, // 120: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	302, // 121: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	302, // 122: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	226, // 123: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 124: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	190, // 125: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	201, // 126: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	302, // 127: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	195, // 128: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 129: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	195, // 130: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	197, // 131: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	196, // 132: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	301, // 133: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	302, // 134: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	301, // 135: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	301, // 136: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	214, // 137: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	211, // 138: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	212, // 139: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	212, // 140: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	213, // 141: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	198, // 142: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	198, // 143: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	301, // 144: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	302, // 145: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	301, // 146: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	227, // 147: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	302, // 148: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	301, // 149: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	232, // 150: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	301, // 151: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	302, // 152: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	302, // 153: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	301, // 154: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	239, // 155: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	302, // 156: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	240, // 157: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	240, // 158: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	240, // 159: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	240, // 160: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	240, // 161: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	302, // 162: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 163: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	27,  // 164: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	247, // 165: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	250, // 166: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	302, // 167: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	301, // 168: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	302, // 169: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 170: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	301, // 171: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 172: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	301, // 173: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 174: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	301, // 175: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 176: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	266, // 177: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	300, // 178: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	301, // 179: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	302, // 180: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	266, // 181: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	144, // 182: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	275, // 183: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	302, // 184: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	278, // 185: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	302, // 186: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	278, // 187: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	281, // 188: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	302, // 189: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	281, // 190: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	301, // 191: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	302, // 192: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	302, // 193: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	301, // 194: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	286, // 195: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	286, // 196: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 197: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 198: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 199: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 200: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 201: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 202: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 203: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 204: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 205: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 206: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 207: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 208: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 209: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 210: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 211: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 212: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 213: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 214: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 215: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 216: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 217: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 218: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 219: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 220: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 221: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 222: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 223: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 224: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 225: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 226: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 227: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 228: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 229: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 230: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 231: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	106, // 232: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	112, // 233: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	116, // 234: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	113, // 235: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	117, // 236: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	118, // 237: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	120, // 238: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	107, // 239: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	108, // 240: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	109, // 241: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	111, // 242: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	96,  // 243: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	98,  // 244: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	100, // 245: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	102, // 246: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	104, // 247: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 248: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	123, // 249: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	125, // 250: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	127, // 251: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	128, // 252: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	130, // 253: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	131, // 254: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	133, // 255: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	134, // 256: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	136, // 257: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	137, // 258: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	138, // 259: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	141, // 260: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	145, // 261: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	147, // 262: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	149, // 263: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	150, // 264: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	152, // 265: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	155, // 266: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	156, // 267: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	158, // 268: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	160, // 269: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	161, // 270: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	166, // 271: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	163, // 272: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	164, // 273: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	167, // 274: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	172, // 275: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	170, // 276: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	174, // 277: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	175, // 278: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	177, // 279: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	178, // 280: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	181, // 281: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	182, // 282: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	184, // 283: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	188, // 284: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	185, // 285: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	186, // 286: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	191, // 287: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	193, // 288: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	194, // 289: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	202, // 290: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	203, // 291: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	205, // 292: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	207, // 293: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	208, // 294: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	210, // 295: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	211, // 296: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	215, // 297: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	214, // 298: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	217, // 299: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	218, // 300: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	220, // 301: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	222, // 302: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	228, // 303: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	225, // 304: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	229, // 305: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	230, // 306: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	231, // 307: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	233, // 308: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	235, // 309: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	252, // 310: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	253, // 311: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	255, // 312: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	256, // 313: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	257, // 314: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	258, // 315: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	259, // 316: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	261, // 317: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	263, // 318: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	267, // 319: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	269, // 320: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	271, // 321: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	273, // 322: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	237, // 323: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	241, // 324: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	243, // 325: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	245, // 326: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	248, // 327: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	276, // 328: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	279, // 329: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 330: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 331: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 332: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 333: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	282, // 334: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	284, // 335: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	287, // 336: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	289, // 337: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	291, // 338: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 339: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 340: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 341: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 342: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 343: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 344: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 345: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 346: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 347: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 348: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 349: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 350: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 351: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 352: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 353: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 354: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 355: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 356: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 357: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 358: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 359: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 360: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 361: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 362: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 363: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 364: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 365: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 366: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 367: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 368: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 369: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 370: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 371: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 372: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 373: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 374: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	115, // 375: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 376: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	114, // 377: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 378: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	119, // 379: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	121, // 380: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 381: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	94,  // 382: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	110, // 383: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 384: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	97,  // 385: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	99,  // 386: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	101, // 387: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	103, // 388: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	105, // 389: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 390: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	124, // 391: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	126, // 392: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	124, // 393: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	129, // 394: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	122, // 395: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	132, // 396: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	122, // 397: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	135, // 398: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 399: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	190, // 400: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	139, // 401: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	142, // 402: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	146, // 403: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	148, // 404: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	122, // 405: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	151, // 406: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	153, // 407: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	154, // 408: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	157, // 409: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	159, // 410: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	154, // 411: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	154, // 412: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	154, // 413: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	162, // 414: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	165, // 415: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	154, // 416: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	168, // 417: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	171, // 418: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	173, // 419: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	176, // 420: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	154, // 421: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	179, // 422: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	180, // 423: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	183, // 424: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	180, // 425: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	189, // 426: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	180, // 427: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	187, // 428: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	192, // 429: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	190, // 430: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	190, // 431: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	195, // 432: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	204, // 433: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	206, // 434: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	195, // 435: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	209, // 436: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	200, // 437: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	196, // 438: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	223, // 439: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	216, // 440: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	212, // 441: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	219, // 442: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	221, // 443: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	223, // 444: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	200, // 445: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	224, // 446: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	200, // 447: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	200, // 448: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	232, // 449: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	234, // 450: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	236, // 451: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	251, // 452: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	254, // 453: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	251, // 454: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	251, // 455: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	251, // 456: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	251, // 457: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	260, // 458: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	262, // 459: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	264, // 460: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	268, // 461: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	270, // 462: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	272, // 463: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	274, // 464: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	238, // 465: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	242, // 466: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	244, // 467: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	246, // 468: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	249, // 469: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	277, // 470: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	280, // 471: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 472: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 473: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 474: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	190, // 475: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	283, // 476: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	285, // 477: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // 478: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	290, // 479: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	286, // 480: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	339, // [339:481] is the sub-list for method output_type
-	197, // [197:339] is the sub-list for method input_type
-	197, // [197:197] is the sub-list for extension type_name
-	197, // [197:197] is the sub-list for extension extendee
-	0,   // [0:197] is the sub-list for field type_name
+	304, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	304, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	305, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	295, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	171, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	305, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	98,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	199, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	304, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	95,  // 58: atoll.v1.Volume.compression:type_name -> atoll.v1.Compression
+	305, // 59: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	304, // 60: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	305, // 61: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	98,  // 62: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	98,  // 63: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	296, // 64: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	171, // 65: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	304, // 66: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	304, // 67: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	94,  // 68: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	94,  // 69: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	305, // 70: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	305, // 71: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	297, // 72: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	305, // 73: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	298, // 74: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	125, // 75: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	126, // 76: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	125, // 77: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	305, // 78: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	125, // 79: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	125, // 80: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	125, // 81: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	299, // 82: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	143, // 83: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	147, // 84: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	146, // 85: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	304, // 86: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	304, // 87: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	300, // 88: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	305, // 89: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	301, // 90: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	157, // 91: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	165, // 92: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
+	302, // 93: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	172, // 94: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	172, // 95: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	172, // 96: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	172, // 97: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	172, // 98: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	172, // 99: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	171, // 100: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	305, // 101: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	305, // 102: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	305, // 103: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	305, // 104: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	305, // 105: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	176, // 106: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	305, // 107: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	305, // 108: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	183, // 109: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	304, // 110: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	305, // 111: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	305, // 112: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	305, // 113: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	202, // 114: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	193, // 115: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	227, // 116: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	305, // 117: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	305, // 118: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	305, // 119: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	304, // 120: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	199, // 121: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	305, // 122: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	305, // 123: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	229, // 124: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 125: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	193, // 126: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	204, // 127: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	305, // 128: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	198, // 129: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	198, // 130: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	198, // 131: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	200, // 132: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	199, // 133: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	304, // 134: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	305, // 135: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	304, // 136: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	304, // 137: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	217, // 138: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	214, // 139: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	215, // 140: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	215, // 141: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	216, // 142: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	201, // 143: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	201, // 144: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	304, // 145: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	305, // 146: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	304, // 147: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	230, // 148: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	305, // 149: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	304, // 150: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	235, // 151: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	304, // 152: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	305, // 153: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	305, // 154: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	304, // 155: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	242, // 156: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	305, // 157: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	243, // 158: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	243, // 159: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	243, // 160: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	243, // 161: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	243, // 162: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	305, // 163: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 164: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	27,  // 165: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	250, // 166: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	253, // 167: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	305, // 168: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	304, // 169: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	305, // 170: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 171: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	304, // 172: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	254, // 173: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	304, // 174: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	254, // 175: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	304, // 176: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	268, // 177: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	269, // 178: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	303, // 179: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	304, // 180: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	305, // 181: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	269, // 182: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	147, // 183: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	278, // 184: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	305, // 185: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	281, // 186: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	305, // 187: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	281, // 188: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	284, // 189: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	305, // 190: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	284, // 191: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	304, // 192: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	305, // 193: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	305, // 194: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	304, // 195: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	289, // 196: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	289, // 197: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	18,  // 198: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 199: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 200: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 201: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 202: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 203: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 204: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 205: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 206: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 207: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 208: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 209: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 210: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 211: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 212: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 213: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 214: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 215: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 216: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 217: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 218: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 219: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 220: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 221: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 222: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 223: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 224: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 225: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 226: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 227: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 228: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 229: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 230: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 231: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 232: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	109, // 233: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	115, // 234: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	119, // 235: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	116, // 236: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	120, // 237: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	121, // 238: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	123, // 239: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	110, // 240: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	96,  // 241: atoll.v1.VolumeService.EstimateCompression:input_type -> atoll.v1.EstimateCompressionRequest
+	111, // 242: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	112, // 243: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	114, // 244: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	99,  // 245: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	101, // 246: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	103, // 247: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	105, // 248: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	107, // 249: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 250: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	126, // 251: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	128, // 252: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	130, // 253: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	131, // 254: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	133, // 255: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	134, // 256: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	136, // 257: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	137, // 258: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	139, // 259: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	140, // 260: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	141, // 261: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	144, // 262: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	148, // 263: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	150, // 264: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	152, // 265: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	153, // 266: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	155, // 267: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	158, // 268: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	159, // 269: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	161, // 270: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	163, // 271: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	164, // 272: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	169, // 273: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	166, // 274: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	167, // 275: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	170, // 276: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	175, // 277: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	173, // 278: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	177, // 279: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	178, // 280: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	180, // 281: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	181, // 282: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	184, // 283: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	185, // 284: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	187, // 285: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	191, // 286: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	188, // 287: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	189, // 288: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	194, // 289: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	196, // 290: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	197, // 291: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	205, // 292: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	206, // 293: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	208, // 294: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	210, // 295: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	211, // 296: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	213, // 297: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	214, // 298: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	218, // 299: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	217, // 300: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	220, // 301: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	221, // 302: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	223, // 303: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	225, // 304: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	231, // 305: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	228, // 306: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	232, // 307: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	233, // 308: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	234, // 309: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	236, // 310: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	238, // 311: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	255, // 312: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	256, // 313: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	258, // 314: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	259, // 315: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	260, // 316: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	261, // 317: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	262, // 318: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	264, // 319: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	266, // 320: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	270, // 321: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	272, // 322: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	274, // 323: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	276, // 324: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	240, // 325: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	244, // 326: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	246, // 327: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	248, // 328: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	251, // 329: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	279, // 330: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	282, // 331: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 332: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 333: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 334: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 335: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	285, // 336: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	287, // 337: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	290, // 338: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	292, // 339: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	294, // 340: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 341: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 342: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 343: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 344: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 345: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 346: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 347: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 348: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 349: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 350: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 351: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 352: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 353: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 354: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 355: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 356: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 357: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 358: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 359: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 360: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 361: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 362: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 363: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 364: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 365: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 366: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 367: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 368: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 369: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 370: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 371: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 372: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 373: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 374: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 375: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 376: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	118, // 377: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 378: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	117, // 379: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 380: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	122, // 381: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	124, // 382: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 383: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	97,  // 384: atoll.v1.VolumeService.EstimateCompression:output_type -> atoll.v1.EstimateCompressionResponse
+	94,  // 385: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	113, // 386: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 387: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	100, // 388: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	102, // 389: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	104, // 390: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	106, // 391: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	108, // 392: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 393: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	127, // 394: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	129, // 395: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	127, // 396: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	132, // 397: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	125, // 398: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	135, // 399: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	125, // 400: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	138, // 401: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 402: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	193, // 403: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	142, // 404: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	145, // 405: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	149, // 406: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	151, // 407: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	125, // 408: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	154, // 409: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	156, // 410: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	157, // 411: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	160, // 412: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	162, // 413: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	157, // 414: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	157, // 415: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	157, // 416: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	165, // 417: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	168, // 418: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	157, // 419: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	171, // 420: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	174, // 421: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	176, // 422: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	179, // 423: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	157, // 424: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	182, // 425: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	183, // 426: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	186, // 427: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	183, // 428: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	192, // 429: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	183, // 430: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	190, // 431: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	195, // 432: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	193, // 433: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	193, // 434: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	198, // 435: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	207, // 436: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	209, // 437: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	198, // 438: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	212, // 439: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	203, // 440: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	199, // 441: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	226, // 442: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	219, // 443: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	215, // 444: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	222, // 445: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	224, // 446: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	226, // 447: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	203, // 448: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	227, // 449: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	203, // 450: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	203, // 451: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	235, // 452: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	237, // 453: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	239, // 454: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	254, // 455: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	257, // 456: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	254, // 457: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	254, // 458: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	254, // 459: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	254, // 460: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	263, // 461: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	265, // 462: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	267, // 463: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	271, // 464: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	273, // 465: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	275, // 466: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	277, // 467: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	241, // 468: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	245, // 469: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	247, // 470: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	249, // 471: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	252, // 472: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	280, // 473: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	283, // 474: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 475: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 476: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 477: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	193, // 478: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	286, // 479: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	288, // 480: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	291, // 481: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	293, // 482: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	289, // 483: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	341, // [341:484] is the sub-list for method output_type
+	198, // [198:341] is the sub-list for method input_type
+	198, // [198:198] is the sub-list for extension type_name
+	198, // [198:198] is the sub-list for extension extendee
+	0,   // [0:198] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -22101,22 +22342,22 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[37].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[52].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[94].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[107].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[122].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[130].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[145].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[154].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[217].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[225].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[246].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[110].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[133].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[148].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[157].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[187].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[220].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[228].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[249].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   301,
+			NumMessages:   304,
 			NumExtensions: 0,
 			NumServices:   16,
 		},

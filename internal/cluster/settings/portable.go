@@ -46,7 +46,7 @@ func Export(m catalog.Medium) Portable {
 	p := Portable{
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
 		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas, Exclusive: s.Exclusive,
-		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(), Compress: s.Classes.Compress,
+		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(), Compress: s.Compress,
 		ScheduleLockSeconds: s.ScheduleLock.Seconds(), SkipUnchanged: s.SkipUnchanged,
 	}
 	if s.Cache == Volatile {
@@ -67,7 +67,8 @@ func Export(m catalog.Medium) Portable {
 // limit that it does not know.
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas, Exclusive: p.Exclusive}
-	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second)), Compress: p.Compress}
+	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
+	s.Compress = p.Compress
 	s.ScheduleLock, s.SkipUnchanged = time.Duration(p.ScheduleLockSeconds*float64(time.Second)), p.SkipUnchanged
 	if p.Volatile {
 		s.Cache = Volatile

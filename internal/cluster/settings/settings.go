@@ -31,6 +31,8 @@ type Settings struct {
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
 
+	Compress bool // Sealed data is compressed at the age Classes.ColdAfter. Classes.Compress is not used here.
+
 	Exclusive bool // An exclusive volume admits one client at a time, and no restore while it has one.
 }
 
@@ -76,18 +78,20 @@ func declarations() []declaration {
 			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
 			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
 		}),
-		// The caller checks the format level.
-		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true}, value[int]{
+		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true, level: catalog.LevelMinReplicas, what: "min-replicas"}, value[int]{
 			field: func(s *Settings) *int { return &s.MinReplicas }, codec: encoded(parseCount, strconv.Itoa), check: CheckMinReplicas,
 		}),
-		// The caller checks the format level.
-		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true}, value[bool]{
+		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true, level: catalog.LevelExclusive, what: "an exclusive volume"}, value[bool]{
 			field: func(s *Settings) *bool { return &s.Exclusive }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
-		// The caller checks that the cluster has the classes, and the format level for compression.
-		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{
+		// The caller checks that the cluster has the classes.
+		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelClasses, what: "a disk class"}, value[catalog.Classes]{
 			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
-			check: catalog.Classes.Check,
+			check: checkClasses,
+		}),
+		// The caller checks that the kind and the redundancy allow it.
+		declare(rules{key: "compress", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelCompression, what: "compression"}, value[bool]{
+			field: func(s *Settings) *bool { return &s.Compress }, codec: codec[bool]{loadCompress, storeCompress},
 		}),
 		declare(rules{key: reserved + "limits", mutable: anytime}, value[qos.Limits]{
 			field: func(s *Settings) *qos.Limits { return &s.Limits }, codec: encoded(parseLimits, formatLimits),
@@ -100,14 +104,14 @@ func declarations() []declaration {
 			field: func(s *Settings) *string { return &s.Schedule }, codec: text[string](),
 			check: func(s string) error { _, err := ParseSchedule(s); return err },
 		}),
-		// The caller checks the format level and the cluster's cap.
-		declare(rules{key: reserved + "schedule-lock", mutable: anytime}, value[time.Duration]{
+		// The caller checks the cluster's cap.
+		declare(rules{key: reserved + "schedule-lock", mutable: anytime, level: catalog.LevelLockedVersions, what: "a lock"}, value[time.Duration]{
 			field: func(s *Settings) *time.Duration { return &s.ScheduleLock }, codec: encoded(parseLength, time.Duration.String), check: checkLength,
 		}),
 		declare(rules{key: reserved + "skip-unchanged", mutable: anytime}, value[bool]{
 			field: func(s *Settings) *bool { return &s.SkipUnchanged }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
-		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty}, value[string]{
+		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty, level: catalog.LevelS3, what: "a bucket"}, value[string]{
 			field: func(s *Settings) *string { return &s.Bucket }, codec: text[string](), check: checkBucket,
 		}),
 	}
@@ -138,11 +142,29 @@ func storePolicy(m *catalog.Medium, _ string, p catalog.Policy) {
 	ReplacePolicy(m, p)
 }
 
-func loadClasses(m *catalog.Medium, _ string) catalog.Classes { return m.Policy.Classes }
+func loadClasses(m *catalog.Medium, _ string) catalog.Classes {
+	c := m.Policy.Classes
+	c.Compress = false
+	return c
+}
+
+// checkClasses allows an age without a cold class, because compression may use it.
+func checkClasses(c catalog.Classes) error {
+	c.Compress = true
+	return c.Check()
+}
+
+func loadCompress(m *catalog.Medium, _ string) bool { return m.Policy.Compress }
+
+func storeCompress(m *catalog.Medium, _ string, on bool) {
+	p := m.Policy
+	p.Compress = on
+	ReplacePolicy(m, p)
+}
 
 func storeClasses(m *catalog.Medium, _ string, c catalog.Classes) {
 	p := m.Policy
-	p.Classes = c
+	p.Classes, p.Compress = c, m.Policy.Compress
 	ReplacePolicy(m, p)
 }
 

@@ -190,11 +190,8 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(b.checkMinReplicas(int(r.MinReplicas)), b.checkExclusive(r.Exclusive), b.checkCompression(r.Compress, kind)); err != nil {
-		return nil, err
-	}
 	classes := changeClasses(catalog.Classes{Compress: r.Compress}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
-	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
+	if err := cmp.Or(checkCompression(r.Compress, kind), b.checkClasses(withClasses(policy, classes), catalog.Policy{})); err != nil {
 		return nil, err
 	}
 	m := catalog.Medium{
@@ -202,8 +199,8 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 		Created: time.Now().UTC(),
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
-	asked.MinReplicas, asked.Exclusive = int(r.MinReplicas), r.Exclusive
-	if err := settings.Create(&m, asked, r.Properties); err != nil {
+	asked.MinReplicas, asked.Exclusive, asked.Compress = int(r.MinReplicas), r.Exclusive, r.Compress
+	if err := cmp.Or(settings.Create(&m, asked, r.Properties), asked.CheckLevel(b.cat.State())); err != nil {
 		return nil, err
 	}
 	if err := b.checkParent(ctx, r.Name, r.NoParents); err != nil {
@@ -412,7 +409,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
 	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
 	v.Encryption, v.Exclusive = encryptionOf(r), s.Exclusive
-	addClasses(v, s.Classes)
+	addClasses(v, r.Policy.Classes)
 	v.Public = settings.IsPublic(r)
 	v.LockedUntil, v.ScheduleLock, v.ScheduleSkipsUnchanged = lockedUntil(r.Lock, b.cat.Clock().Read()), scheduleLock(s), s.SkipUnchanged
 	v.MinReplicas, v.EffectiveMinReplicas = int32(s.MinReplicas), int32(settings.MinReplicas(b.cat.State(), &r))

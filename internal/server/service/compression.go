@@ -3,11 +3,13 @@ package service
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
@@ -22,36 +24,26 @@ func withCompression(c catalog.Classes, compress *bool) catalog.Classes {
 	return c
 }
 
-// checkCompression refuses to compress a kind of medium, or at the cluster's format level.
-func (b *Backend) checkCompression(compress bool, kind catalog.MediumKind) error {
-	if !compress {
-		return nil
-	}
-	if err := checkCompressible(kind); err != nil {
-		return err
-	}
-	return b.cat.State().RequireLevel(catalog.LevelCompression, "compression", atoll.ErrUnsupported)
-}
-
-func checkCompressible(kind catalog.MediumKind) error {
-	if kind == catalog.KindDB {
+// checkCompression refuses to compress a database.
+func checkCompression(compress bool, kind catalog.MediumKind) error {
+	if compress && kind == catalog.KindDB {
 		return api.WithHint(fmt.Errorf("compression is for volumes and file systems: %w", atoll.ErrInvalid), "a database compresses its tables already")
 	}
 	return nil
 }
 
-// restoredCompression returns the classes of a restored medium with the copy's compression, or a note if this cluster
-// cannot compress it.
-func (b *Backend) restoredCompression(m catalog.Medium, redundancy catalog.Policy, classes, copied catalog.Classes) (catalog.Classes, []string) {
-	if !copied.Compress {
-		return classes, nil
+// fitCompression gives a restored medium that compresses the age of its copy. With one replica it turns compression
+// off instead, and returns a note.
+func fitCompression(name string, s *settings.Settings, age time.Duration) []string {
+	if !s.Compress {
+		return nil
 	}
-	with := classes
-	with.Compress, with.ColdAfter = true, copied.ColdAfter
-	if b.checkCompression(true, m.Kind) != nil || withClasses(redundancy, with).CheckClasses() != nil {
-		return classes, []string{fmt.Sprintf("%s is not compressed here: its redundancy or the format level does not allow it", m.Name)}
+	if withClasses(s.Redundancy, catalog.Classes{Compress: true}).CheckClasses() != nil {
+		s.Compress = false
+		return []string{fmt.Sprintf("%s is not compressed here: that needs at least 2 replicas", name)}
 	}
-	return with, nil
+	s.Classes.ColdAfter = age
+	return nil
 }
 
 // compressionMessage returns nil for a medium that neither asks for compression nor has compressed data.
@@ -68,7 +60,7 @@ func (b *Backend) EstimateCompression(ctx context.Context, r *atollv1.EstimateCo
 }
 
 func (b *Backend) estimateCompressionHere(ctx context.Context, rec catalog.Medium, _ *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
-	if err := checkCompressible(rec.Kind); err != nil {
+	if err := checkCompression(true, rec.Kind); err != nil {
 		return nil, err
 	}
 	o, err := b.volumes.Acquire(ctx, rec)

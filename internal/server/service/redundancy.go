@@ -67,7 +67,8 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive()), b.checkCompression(r.GetCompress(), "")); err != nil {
+	asked := settings.Settings{MinReplicas: int(r.GetMinReplicas()), Exclusive: r.GetExclusive(), Compress: r.GetCompress()}
+	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas), asked.CheckLevel(b.cat.State())); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)
@@ -76,17 +77,17 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 // changePolicy applies a request to a record.
 func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyRequest) (err error) {
 	now := settings.Of(*m)
-	p, classes := now.Redundancy, changeClasses(withCompression(now.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
+	p, classes := now.Redundancy, changeClasses(withCompression(m.Policy.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
 	if r.Redundancy != "" {
 		if p, err = b.redundancy(r.Redundancy, 0); err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(b.checkCompression(r.GetCompress(), m.Kind), b.checkClasses(withClasses(p, classes), m.Policy)); err != nil {
+	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), b.checkClasses(withClasses(p, classes), m.Policy)); err != nil {
 		return err
 	}
 	return settings.Change(m, func(s *settings.Settings) {
-		s.Redundancy, s.Classes = p, classes
+		s.Redundancy, s.Classes, s.Compress = p, classes, classes.Compress
 		s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
 		if r.Exclusive != nil {
 			s.Exclusive = *r.Exclusive

@@ -198,6 +198,9 @@ const (
 	// VolumeServiceSetRedundancyProcedure is the fully-qualified name of the VolumeService's
 	// SetRedundancy RPC.
 	VolumeServiceSetRedundancyProcedure = "/atoll.v1.VolumeService/SetRedundancy"
+	// VolumeServiceEstimateCompressionProcedure is the fully-qualified name of the VolumeService's
+	// EstimateCompression RPC.
+	VolumeServiceEstimateCompressionProcedure = "/atoll.v1.VolumeService/EstimateCompression"
 	// VolumeServiceRecoverVolumeProcedure is the fully-qualified name of the VolumeService's
 	// RecoverVolume RPC.
 	VolumeServiceRecoverVolumeProcedure = "/atoll.v1.VolumeService/RecoverVolume"
@@ -1764,6 +1767,8 @@ type VolumeServiceClient interface {
 	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
 	// converted in the background; a lower replica count applies only to new data.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
+	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
+	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
@@ -1851,6 +1856,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("SetRedundancy")),
 			connect.WithClientOptions(opts...),
 		),
+		estimateCompression: connect.NewClient[atollv1.EstimateCompressionRequest, atollv1.EstimateCompressionResponse](
+			httpClient,
+			baseURL+VolumeServiceEstimateCompressionProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("EstimateCompression")),
+			connect.WithClientOptions(opts...),
+		),
 		recoverVolume: connect.NewClient[atollv1.RecoverVolumeRequest, atollv1.Volume](
 			httpClient,
 			baseURL+VolumeServiceRecoverVolumeProcedure,
@@ -1910,23 +1921,24 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // volumeServiceClient implements VolumeServiceClient.
 type volumeServiceClient struct {
-	createVolume  *connect.Client[atollv1.CreateVolumeRequest, atollv1.Volume]
-	listVolumes   *connect.Client[atollv1.ListVolumesRequest, atollv1.ListVolumesResponse]
-	getVolume     *connect.Client[atollv1.GetVolumeRequest, atollv1.Volume]
-	countMedia    *connect.Client[atollv1.CountMediaRequest, atollv1.CountMediaResponse]
-	resizeVolume  *connect.Client[atollv1.ResizeVolumeRequest, atollv1.Volume]
-	deleteVolume  *connect.Client[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse]
-	checkVolume   *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
-	setRedundancy *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
-	recoverVolume *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
-	salvageVolume *connect.Client[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse]
-	moveVolume    *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
-	attachVolume  *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
-	fenceVolume   *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
-	freezeVolume  *connect.Client[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse]
-	thawVolume    *connect.Client[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse]
-	watchFreeze   *connect.Client[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse]
-	logRecord     *connect.Client[atollv1.LogRecordRequest, atollv1.LogRecordResponse]
+	createVolume        *connect.Client[atollv1.CreateVolumeRequest, atollv1.Volume]
+	listVolumes         *connect.Client[atollv1.ListVolumesRequest, atollv1.ListVolumesResponse]
+	getVolume           *connect.Client[atollv1.GetVolumeRequest, atollv1.Volume]
+	countMedia          *connect.Client[atollv1.CountMediaRequest, atollv1.CountMediaResponse]
+	resizeVolume        *connect.Client[atollv1.ResizeVolumeRequest, atollv1.Volume]
+	deleteVolume        *connect.Client[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse]
+	checkVolume         *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
+	setRedundancy       *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
+	estimateCompression *connect.Client[atollv1.EstimateCompressionRequest, atollv1.EstimateCompressionResponse]
+	recoverVolume       *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
+	salvageVolume       *connect.Client[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse]
+	moveVolume          *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
+	attachVolume        *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
+	fenceVolume         *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
+	freezeVolume        *connect.Client[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse]
+	thawVolume          *connect.Client[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse]
+	watchFreeze         *connect.Client[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse]
+	logRecord           *connect.Client[atollv1.LogRecordRequest, atollv1.LogRecordResponse]
 }
 
 // CreateVolume calls atoll.v1.VolumeService.CreateVolume.
@@ -1995,6 +2007,15 @@ func (c *volumeServiceClient) CheckVolume(ctx context.Context, req *atollv1.Chec
 // SetRedundancy calls atoll.v1.VolumeService.SetRedundancy.
 func (c *volumeServiceClient) SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
 	response, err := c.setRedundancy.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EstimateCompression calls atoll.v1.VolumeService.EstimateCompression.
+func (c *volumeServiceClient) EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	response, err := c.estimateCompression.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2103,6 +2124,8 @@ type VolumeServiceHandler interface {
 	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
 	// converted in the background; a lower replica count applies only to new data.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
+	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
+	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
@@ -2186,6 +2209,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("SetRedundancy")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceEstimateCompressionHandler := connect.NewUnaryHandlerSimple(
+		VolumeServiceEstimateCompressionProcedure,
+		svc.EstimateCompression,
+		connect.WithSchema(volumeServiceMethods.ByName("EstimateCompression")),
+		connect.WithHandlerOptions(opts...),
+	)
 	volumeServiceRecoverVolumeHandler := connect.NewUnaryHandlerSimple(
 		VolumeServiceRecoverVolumeProcedure,
 		svc.RecoverVolume,
@@ -2258,6 +2287,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceCheckVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceSetRedundancyProcedure:
 			volumeServiceSetRedundancyHandler.ServeHTTP(w, r)
+		case VolumeServiceEstimateCompressionProcedure:
+			volumeServiceEstimateCompressionHandler.ServeHTTP(w, r)
 		case VolumeServiceRecoverVolumeProcedure:
 			volumeServiceRecoverVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceSalvageVolumeProcedure:
@@ -2315,6 +2346,10 @@ func (UnimplementedVolumeServiceHandler) CheckVolume(context.Context, *atollv1.C
 
 func (UnimplementedVolumeServiceHandler) SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SetRedundancy is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.EstimateCompression is not implemented"))
 }
 
 func (UnimplementedVolumeServiceHandler) RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
