@@ -69,6 +69,8 @@ func parts() []part {
 		{followScenario("fs", mountSteps), 5, time.Second, nil},
 		{hardwareScenario("hardware ssd", rig.SSD()), 3, 4 * time.Second, nil},
 		{hardwareScenario("hardware hdd", rig.HardDisk()), 3, 10 * time.Second, nil},
+		{compressionScenario("compression ssd", rig.SSD()), 3, 3 * time.Second, nil},
+		{compressionScenario("compression hdd", rig.HardDisk()), 3, 3 * time.Second, nil},
 		{rigScenario("flushes shared", (*versionsBench).sharedFlushes), 5, 4 * time.Second, nil},
 		{rigScenario("flushes slow", (*versionsBench).slowFlushes), 5, 5 * time.Second, nil},
 		{rigScenario("links peers", (*versionsBench).linkPeers), 5, 3 * time.Second, nil},

@@ -124,6 +124,9 @@ func testReleasedData(t *testing.T, commit string) {
 			t.Errorf("a lock before the upgrade is finalized: exit code %d: %s", r.code, r.err)
 		}
 	}
+	if level < catalog.LevelCompression { // The release could not read compressed data.
+		s.refuses(1, "needs format level", "set", "disk", "--compress")
+	}
 	s.change(3)
 	s.kill()
 	s.program = released

@@ -83,6 +83,9 @@ func recordRelease(t *testing.T, commit string) {
 	if level >= catalog.LevelEncryption {
 		index.Encrypted, roots = s.fillEncrypted(), append(roots, clusterKeyFile)
 	}
+	if level >= catalog.LevelCompression {
+		s.fillCompressed()
+	}
 	if level >= catalog.LevelRemotes {
 		index.Remotes = s.fillRemotes(index.Encrypted)
 	}
@@ -119,6 +122,13 @@ func (s *stored) fillEncrypted() []string {
 	s.atoll("db", "create", "secret-db")
 	s.changeEncrypted(0)
 	return []string{"secret-disk", "secret-files", "secret-db"}
+}
+
+// fillCompressed stores a compressed volume. It follows fillEncrypted, so the volume is encrypted too.
+func (s *stored) fillCompressed() {
+	s.create("compressed", "2M", "--compress")
+	s.writeVolume("compressed", 0, s.generate(70, 2<<20))
+	s.awaitCompression("compressed", 1<<20)
 }
 
 // changeEncrypted is change for the media of fillEncrypted.

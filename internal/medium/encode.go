@@ -173,6 +173,10 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	}
 	m.copied.Add(e.bytes())
 	m.metrics.moved(e.bytes())
+	if e.compressor != nil {
+		m.log.Info("segments compressed", "medium", m.id, "seg", e.seg, "from", e.from(), "code", e.code, "plain", e.blocks.Bytes(), "len", e.bytes())
+		return len(e.cargo), nil
+	}
 	m.log.Info("segments encoded", "medium", m.id, "seg", e.seg, "from", e.from(), "code", e.code, "len", e.bytes())
 	return len(e.cargo), nil
 }

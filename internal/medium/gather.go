@@ -169,7 +169,7 @@ func readExtents(ctx context.Context, nodes *stream.Nodes, list []extent, dst []
 // readSpan makes one read. Several extents need a buffer, for which buffers is the semaphore.
 func readSpan(ctx context.Context, nodes *stream.Nodes, list []extent, dst []byte, sums []uint32, buffers chan struct{}) error {
 	first := list[0]
-	if first.from.compressed != nil {
+	if len(list) == 1 && first.from.compressed != nil {
 		return readCompressed(ctx, nodes, list, dst, sums)
 	}
 	if len(list) == 1 {
@@ -180,6 +180,9 @@ func readSpan(ctx context.Context, nodes *stream.Nodes, list []extent, dst []byt
 		return fmt.Errorf("read segment %v: %w", first.from.seg, err)
 	}
 	defer func() { <-buffers }()
+	if first.from.compressed != nil {
+		return readCompressed(ctx, nodes, list, dst, sums)
+	}
 	blocks := list[len(list)-1].end() - first.at
 	buf, all := host.Alloc(int(blocks.Bytes())), make([]uint32, blocks)
 	defer buf.Release()

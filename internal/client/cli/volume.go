@@ -296,7 +296,7 @@ Add --dry-run to estimate the saving from a sample, and change nothing.`,
 	cmd.Flags().StringVar(&cache, "cache", "", "change between the cache modes writeback and volatile, for new connections")
 	cmd.Flags().BoolVar(&exclusive, "exclusive", false, exclusiveUsage+"; --exclusive=false ends that")
 	addClassChangeFlags(cmd, req)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "with --compress: only estimate the saving")
+	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "with --compress: only estimate the saving")
 	return cmd
 }
 

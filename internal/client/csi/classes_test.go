@@ -42,3 +42,17 @@ func TestClassParameters(t *testing.T) {
 	f.delete(id, clone)
 	f.checkEmpty()
 }
+
+func TestCompressParameter(t *testing.T) {
+	f := newFixture(t)
+	id := f.create(with(blockClaim("logs", mib), "redundancy=replicas=2", "compress=true", "cold-after=2d"))
+	inherited, plain := f.create(from(id, blockClaim("inherited", mib))), f.create(from(id, with(blockClaim("plain", mib), "compress=false")))
+	equal(t, "created", f.medium(id).Compress, true)
+	equal(t, "cloned", f.medium(inherited).Compress, true)
+	equal(t, "cloned without it", f.medium(plain).Compress, false)
+	must(f.ControllerModifyVolume(f.ctx, &spec.ControllerModifyVolumeRequest{VolumeId: id, MutableParameters: map[string]string{"compress": "false"}}))(t)
+	equal(t, "modified", f.medium(id).Compress, false)
+	refused(f.CreateVolume(f.ctx, with(blockClaim("x", mib), "compress=zstd")))(t, codes.InvalidArgument, "parameter compress")
+	f.delete(id, inherited, plain)
+	f.checkEmpty()
+}

@@ -32,6 +32,7 @@ var (
 // run starts a cluster and takes it through a few episodes, each from health to health.
 func (w *world) run() {
 	w.drawPlan()
+	w.drawCompression()
 	for range 1 + w.rng.IntN(2) { // Drawn this early, a seed's episodes do not change with the product.
 		w.plan.episodes = append(w.plan.episodes, pick(w, laterEpisodes...))
 	}
@@ -167,7 +168,7 @@ func (w *world) rot() {
 	w.logf("episode: rot")
 	m := pick(w, w.media...)
 	// The damage of a deleted parent stays in status until it is verified.
-	if !m.isVolume() || m.parent || len(w.keys) > 0 || !strings.HasPrefix(m.describe().Redundancy, "replicas") {
+	if !m.isVolume() || m.parent || len(w.keys) > 0 || !strings.HasPrefix(m.describe().Redundancy, "replicas") || w.plan.compresses {
 		return
 	}
 	m.pause()

@@ -77,6 +77,7 @@ func (w *world) alignClones() error {
 		v, err := ask(w, w.api().Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: m.name})
 		if v.GetSharedRedundancy() != "" {
 			r := &atollv1.SetRedundancyRequest{Name: m.name, Redundancy: v.SharedRedundancy, MinReplicas: new(int32(0))} // Its minimum may not fit.
+			r.Compress = new(v.Compress && r.Redundancy != "replicas=1")
 			_, err = call(w, w.api().Volumes.SetRedundancy, r)
 		}
 		if err != nil {
@@ -146,7 +147,7 @@ func (m *medium) tolerates() (n int32) {
 }
 
 // checkReplicas compares a medium's redundancy with its health. It also searches the disks for the blocks of
-// a volume, where neither encryption nor erasure coding hides them.
+// a volume, where no encryption, erasure coding or compression hides them.
 func (m *medium) checkReplicas(values []int64) error {
 	v := m.describe()
 	if !strings.HasPrefix(v.Redundancy, "replicas") {
@@ -155,7 +156,7 @@ func (m *medium) checkReplicas(values []int64) error {
 	if n := m.tolerates(); n < v.Replicas-1 {
 		return fmt.Errorf("it has %s, but tolerates the loss of %d disks", v.Redundancy, n)
 	}
-	if !m.isVolume() || len(m.w.keys) > 0 || v.Parent != "" {
+	if !m.isVolume() || len(m.w.keys) > 0 || v.Parent != "" || hidesBlocks(v) {
 		return nil
 	}
 	replicas := map[string]int32{}

@@ -143,6 +143,9 @@ func (p *process) Write(line []byte) (int, error) {
 	if !p.dead && bytes.Contains(line, []byte("forwarding between replicas paused")) {
 		p.machine.w.covered("chain fallback")
 	}
+	if !p.dead && bytes.Contains(line, []byte("segments compressed")) {
+		p.machine.w.covered(compressedSegment)
+	}
 	if !p.dead {
 		p.machine.w.checkRevertReport(line)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -78,7 +79,13 @@ func encode(key int, value int64, size int) []byte {
 	if value == 0 {
 		return make([]byte, size)
 	}
-	return bytes.Repeat(stamp(key, value), size/stampSize)
+	data := bytes.Repeat(stamp(key, value), size/stampSize)
+	if eighths := []int{0, 1, 0, 4, 8}[value%5]; eighths > 0 && len(data) > stampSize { // These values compress less, or not at all.
+		var seed [32]byte
+		copy(seed[:], data[:stampSize])
+		_, _ = rand.NewChaCha8(seed).Read(data[stampSize:][:(len(data)-stampSize)*eighths/8])
+	}
+	return data
 }
 
 // garbage is the value of bytes that nobody wrote to their register. No history explains it.

@@ -29,6 +29,8 @@ type plan struct {
 	scrubs   bool // A scrub is due within that time.
 	flapping bool // Links flap during storms.
 
+	compresses bool
+
 	settings []string // Every server has these flags.
 	models   []diskModel
 
@@ -174,7 +176,7 @@ func (w *world) createMediumOf(k *kind) (*medium, error) {
 }
 
 func (w *world) createMediumWith(k *kind, redundancy string) (*medium, error) {
-	name := fmt.Sprint(k.name, w.nextID())
+	name, compress := fmt.Sprint(k.name, w.nextID()), w.mayCompress(k, redundancy)
 	var err error
 	switch k {
 	case bucket:
@@ -186,14 +188,14 @@ func (w *world) createMediumWith(k *kind, redundancy string) (*medium, error) {
 			err = c.(s3Connection).enableVersioning(ctx)
 		}
 		if err == nil {
-			_, err = call(w, w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
+			_, err = call(w, w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy, Compress: &compress})
 		}
 	case database:
 		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Redundancy: redundancy})
 	case fileSystem:
-		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy})
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy, Compress: compress})
 	default:
-		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20, Cache: k.name, Redundancy: redundancy})
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20, Cache: k.name, Redundancy: redundancy, Compress: compress})
 	}
 	if err != nil {
 		return nil, err

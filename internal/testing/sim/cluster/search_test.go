@@ -136,7 +136,7 @@ func TestFixedSeeds(t *testing.T) {
 	if replayed < twice-1 {
 		t.Errorf("%d of %d seeds replay in another process", replayed, twice)
 	}
-	dataPaths := []string{"chained write", "replica read"}
+	dataPaths := []string{"chained write", "replica read", compressedSegment}
 	for _, path := range dataPaths {
 		if !covered[path] {
 			t.Errorf("no seed has a %s", path)

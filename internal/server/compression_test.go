@@ -1,0 +1,105 @@
+package server
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+// The leader has a closed file system compressed when its data is old enough. The nodes then hold less, the figures
+// say how much, and one of the three replicas is enough to read.
+func TestCompressedFileSystem(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testCompressedFileSystem)
+}
+
+func testCompressedFileSystem(t *testing.T) {
+	c, ctx := newClassCluster(t, 3, 0, "--repair-after", "1h"), t.Context()
+	succeeds(t)(c.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fs", Kind: "fs", Compress: true, ColdAfter: durationpb.New(5 * time.Second)}))
+	var text []byte
+	for i := 0; len(text) < 6<<20; i++ {
+		text = fmt.Appendf(text, "line %d of a log that says much the same each time\n", i)
+	}
+	tree := files.At(client(t, c.Server).Do, "fs")
+	noError(t, tree.Put(ctx, "log", bytes.NewReader(text), int64(len(text)), files.Attrs{}))
+	c.close("fs")
+	before, _ := c.stored("fs")
+	if got := c.info("fs").Compression; got.GetWaitingBytes() < 6<<20 || got.StoredBytes > 0 {
+		t.Errorf("young data: %v", got)
+	}
+	eventually(t, "the nodes hold less by what is saved", func() bool {
+		saved := c.info("fs").Compression.GetSavedBytes()
+		now, _ := c.stored("fs")
+		freed := (before["fast"] - now["fast"]) / 3
+		return saved > 5<<20 && freed > saved*95/100 && freed < saved*105/100
+	})
+	read := func() {
+		t.Helper()
+		r, err := tree.Open(ctx, "log", 0, -1)
+		noError(t, err)
+		defer r.Close()
+		if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, text) {
+			t.Errorf("the file differs: %v", err)
+		}
+	}
+	c.close("fs")
+	c.inject("kill", 1, 2)
+	read()
+	if want := `atoll_media_compression_bytes{kind="plain",name="fs",type="fs"} 6.`; !strings.Contains(clienttest.Get(t, c.Server, "/metrics"), want) {
+		t.Errorf("the metrics lack %s", want)
+	}
+}
+
+func TestCompressionRefusals(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testCompressionRefusals)
+}
+
+func testCompressionRefusals(t *testing.T) {
+	old, ctx := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelCompression - 1}), t.Context()
+	create(t, old, "v", "")
+	mustStop(t, old)
+	s := start(t, old.cfg, Options{})
+	set := func(r *atollv1.SetRedundancyRequest) error {
+		r.Name = "v"
+		return errorOf(s.control.SetRedundancy(ctx, r))
+	}
+	create := func(r *atollv1.CreateVolumeRequest) error {
+		r.Name, r.Compress = "new", true
+		return errorOf(s.control.CreateVolume(ctx, r))
+	}
+	want(t, set(&atollv1.SetRedundancyRequest{Compress: new(true)}), atoll.ErrUnsupported)
+	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs"}), atoll.ErrUnsupported)
+	eventually(t, "the upgrade is finalized", func() bool {
+		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
+	})
+	hour := durationpb.New(time.Hour)
+	want(t, create(&atollv1.CreateVolumeRequest{Kind: "db"}), atoll.ErrInvalid)
+	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs", Replicas: 1}), atoll.ErrInvalid)
+	want(t, set(&atollv1.SetRedundancyRequest{ColdAfter: hour}), atoll.ErrInvalid)
+	noError(t, set(&atollv1.SetRedundancyRequest{Compress: new(true), ColdAfter: hour}))
+	want(t, set(&atollv1.SetRedundancyRequest{Redundancy: "replicas=1"}), atoll.ErrInvalid)
+	noError(t, set(&atollv1.SetRedundancyRequest{Redundancy: "replicas=2"}))
+	if v, err := s.control.Volume(ctx, "v", false); err != nil || !v.Compress || v.ColdAfter.AsDuration() != time.Hour {
+		t.Errorf("another redundancy has changed the setting: %v, %v", v, err)
+	}
+	noError(t, set(&atollv1.SetRedundancyRequest{Compress: new(false)}))
+	if v, err := s.control.Volume(ctx, "v", false); err != nil || v.Compress || v.ColdAfter != nil || v.Compression != nil {
+		t.Errorf("after turning it off: %v, %v", v, err)
+	}
+}
