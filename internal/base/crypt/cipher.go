@@ -85,6 +85,9 @@ type observed struct {
 }
 
 func (o observed) XORKeyStream(dst, src []byte) {
+	if len(src) > 0 && &src[0] == &dst[0] { // The observer needs the plaintext.
+		src = append([]byte(nil), src...)
+	}
 	o.Stream.XORKeyStream(dst, src)
 	o.observe(src, dst[:len(src)])
 }

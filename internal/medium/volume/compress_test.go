@@ -5,14 +5,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
@@ -54,11 +57,11 @@ var (
 	twoPlusOne    = catalog.Policy{Replicas: 2, Data: 2, Parity: 1, Segment: 256}
 )
 
-func withZipRig(t *testing.T, test func(*zipRig)) {
+func withZipRig(t *testing.T, test func(*testing.T, *zipRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &zipRig{Cluster: mediumtest.NewCluster(t, 3), t: t, pages: map[int64]pageSpec{}}
 		defer r.Close()
-		test(r)
+		test(t, r)
 	})
 }
 
@@ -183,7 +186,7 @@ func TestCompression(t *testing.T) {
 		"coded, no memory": {twoPlusOne, 800, true, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withZipRig(t, func(r *zipRig) {
+			withZipRig(t, func(t *testing.T, r *zipRig) {
 				if c.encrypted {
 					r.Encrypt()
 				}
@@ -207,10 +210,7 @@ func throughVersions(r *zipRig, n int64) {
 	r.write(100, 3, random)
 	version, err := r.v.Backup(ctx, BackupOptions{})
 	no(t, errors.Join(err, r.v.Settled(ctx)))
-	then := map[int64]pageSpec{}
-	for page, spec := range r.pages {
-		then[page] = spec
-	}
+	then := maps.Clone(r.pages)
 	if s := r.settle(); s != (catalog.CompressionSummary{}) {
 		t.Errorf("without the setting: %+v", s)
 	}
@@ -238,7 +238,9 @@ func throughVersions(r *zipRig, n int64) {
 	r.wantCompressed(r.settle(), n+n/4, 0.5, 0.65)
 	r.check(2 * n)
 
-	rec, err := medium.Clone(ctx, r.owner.Options(), r.m, version.Number, catalog.Medium{Name: "clone"})
+	policy := r.m.Info().Policy
+	policy.Segment = max(policy.Segment, 1024) // Flatten appends up to 512 blocks at once.
+	rec, err := medium.Clone(ctx, r.owner.Options(), r.m, version.Number, catalog.Medium{Name: "clone", Policy: policy})
 	no(t, err)
 	r.pages = then
 	r.open(rec.ID)
@@ -248,9 +250,74 @@ func throughVersions(r *zipRig, n int64) {
 	r.check(n)
 }
 
+// The power fails at each sync of a compression, and of the compaction of its result. The next primary has all data,
+// and finishes the work.
+func TestPowerCutsWhileCompressing(t *testing.T) {
+	tiertest.Standard(t)
+	const pages = 160
+	for at, done := 1, false; !done && !t.Failed(); at++ {
+		withZipRig(t, func(t *testing.T, r *zipRig) {
+			if at%2 == 0 {
+				r.Encrypt()
+			}
+			r.create(catalog.KindVolume, []catalog.Policy{threeReplicas, twoPlusOne}[at/2%2])
+			r.write(0, pages, shrinksByHalf)
+			r.write(40, 2, random)
+			no(t, r.v.sealAndCheckpoint(t.Context(), r.m))
+			cut := r.blackoutAtSync(at)
+			r.setCompress(true)
+			r.v.Reclaim()
+			time.Sleep(time.Second)
+			for o, victim := range r.m.Movable() {
+				if victim.Compressed {
+					_, _ = r.v.compact(t.Context(), o) // It fails if the power does.
+				}
+			}
+			time.Sleep(time.Second)
+			disks := cut()
+			if done = disks == nil; done {
+				if at < 20 {
+					t.Errorf("the work has only %d syncs", at)
+				}
+				return
+			}
+			r.v.Abort()
+			_ = r.m.Close(t.Context())
+			r.StartAll(disks)
+			r.owner = r.Owner("next")
+			r.open(r.v.id)
+			r.compare(r.v, r.pages, 0, pages)
+			r.wantCompressed(r.settle(), pages, 0.5, 0.65)
+			r.check(pages)
+		})
+	}
+}
+
+// blackoutAtSync cuts all power at the nth sync from now. Its result ends the wait, and returns the disks that a cut has left.
+func (r *zipRig) blackoutAtSync(n int) func() []*hosttest.Disk {
+	var mu sync.Mutex
+	var disks []*hosttest.Disk
+	rng, mode := rand.New(rand.NewPCG(uint64(n), 1)), []hosttest.CrashMode{hosttest.LoseUnsynced, hosttest.KeepAll, hosttest.Random}[n%3]
+	for _, id := range r.IDs() {
+		r.Disk(id).OnSync(func(hosttest.SyncPoint) {
+			mu.Lock()
+			defer mu.Unlock()
+			if n--; n == 0 {
+				disks = r.Blackout(rng, mode)
+			}
+		})
+	}
+	return func() []*hosttest.Disk {
+		mu.Lock()
+		defer mu.Unlock()
+		n = 0
+		return disks
+	}
+}
+
 func TestIncompressibleDataIsTriedOnce(t *testing.T) {
 	for _, policy := range []catalog.Policy{threeReplicas, twoPlusOne} {
-		withZipRig(t, func(r *zipRig) {
+		withZipRig(t, func(t *testing.T, r *zipRig) {
 			r.create(catalog.KindVolume, policy)
 			r.write(0, 700, random)
 			r.settle()
@@ -277,7 +344,7 @@ func TestIncompressibleDataIsTriedOnce(t *testing.T) {
 
 // Compaction has mixed the map and the index with the data before.
 func TestCompressionLeavesIndexAndYoungData(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		const data = IndexBytes / atoll.BlockSize
 		r.create(catalog.KindFS, twoPlusOne)
 		for i := range int64(20) {
@@ -300,7 +367,7 @@ func TestCompressionLeavesIndexAndYoungData(t *testing.T) {
 }
 
 func TestTurningCompressionOff(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 800, shrinksTenfold)
 		s := r.settle()
@@ -342,7 +409,7 @@ func TestTurningCompressionOff(t *testing.T) {
 
 // Without a third node nothing can be compressed, and nothing is copied in vain.
 func TestCompressionWaitsForNodes(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, threeReplicas)
 		r.write(0, 600, shrinksByHalf)
 		r.settle()
@@ -376,7 +443,7 @@ func (r *zipRig) corruptEverywhere(o atoll.Ordinal, block int64) {
 }
 
 func TestDamageOfCompressedSegment(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 200, shrinksByHalf)
 		r.wantCompressed(r.settle(), 200, 0.5, 0.6)
@@ -411,7 +478,7 @@ func TestDamageOfCompressedSegment(t *testing.T) {
 }
 
 func TestDamageDoesNotStopCompression(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, threeReplicas)
 		r.write(0, 1000, shrinksByHalf)
 		r.settle()
@@ -426,7 +493,7 @@ func TestDamageDoesNotStopCompression(t *testing.T) {
 // The disks hold far more than their size. With a node down, compaction could only expand that.
 func TestFullClusterOfCompressedData(t *testing.T) {
 	tiertest.Standard(t)
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		const disk, batch, pages = 24 << 20, 1024, 12 * 1024
 		r.Limit(disk)
 		time.Sleep(time.Millisecond)
@@ -469,7 +536,7 @@ func TestFullClusterOfCompressedData(t *testing.T) {
 }
 
 func TestEncryptingCompressedVolume(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 500, shrinksByHalf)
 		r.wantCompressed(r.settle(), 500, 0.5, 0.6)
@@ -488,7 +555,7 @@ func TestEncryptingCompressedVolume(t *testing.T) {
 }
 
 func TestEstimateCompression(t *testing.T) {
-	withZipRig(t, func(r *zipRig) {
+	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, threeReplicas)
 		if e, err := r.v.EstimateCompression(t.Context()); err != nil || e != (Estimate{}) {
 			t.Errorf("empty volume: %+v, %v", e, err)
