@@ -78,7 +78,7 @@ func (z *compressionBench) restartPrimary(ctx context.Context, volumes ...string
 		return err
 	}
 	for _, name := range volumes {
-		if _, err := s.Atoll(ctx, "move", name, s.Name); err != nil {
+		if _, err := s.Atoll(ctx, "move", name, "--to", s.Name); err != nil {
 			return err
 		}
 	}

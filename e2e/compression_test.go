@@ -55,7 +55,7 @@ func TestCompression(t *testing.T) {
 }
 
 func testCompression(t *testing.T, redundancy string, encrypted bool) {
-	dir, flags := tempDir(t), []string{"--spare", "0"}
+	dir, flags := tempDir(t), []string{"--spare", "0", "--disk-limit", "1G"}
 	if key := filepath.Join(dir, "key"); encrypted {
 		run(t, atollPath, "encryption", "keygen", key)
 		flags = append(flags, "--key-file", key)
@@ -106,9 +106,14 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	if !s.awaitCompression("restored", 0).Compress {
 		t.Error("the restored volume does not compress")
 	}
-	follower := startServer(t, "--replicas", "1", "--spare", "0")
+	follower := startServer(t, "--spare", "0", "--disk-limit", "1G")
 	follower.atoll("remote", "add", "east", "atoll://"+s.api(), "--credentials-file", filepath.Join(controller.data, "credential"))
-	follower.atoll("mirror", "create", "shop", "east", "disk", "--interval", "1h")
+	follower.atoll("mirror", "create", "shop", "east", "disk", "--interval", "1h", "--unencrypted")
+	follower.atoll("mirror", "sync", "shop")
+	follower.atoll("set", "disk", "--compress")
+	follower.stop()
+	follower.start()
+	follower.awaitCompression("disk", 4<<20)
 	follower.atoll("mirror", "sync", "shop")
 	follower.holdsImage(second, "disk")
 	follower.stop()
@@ -124,21 +129,26 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	s.awaitCompression("disk", 5<<20)
 	intact()
 	s.atoll("verify")
-
-	t.Log("the last write is lost on all disks")
 	restart()
+	intact()
+
+	t.Log("the log since the last checkpoint is lost on all disks")
 	id := s.mediumID("disk")
 	older := segmentsOf(t, id, dir, s.dir)
-	s.writeVolume("disk", 0, noise(1, 4096))
+	run(t, "qemu-img", "convert", "-n", "-f", "raw", second, s.uri("disk")) // The contents stay the same, however much is lost.
 	s.kill()
 	for _, file := range segmentsOf(t, id, dir, s.dir) {
-		if !slices.Contains(older, file) {
+		const firstOfLane = 256 << 10 // Only the lane for data gets larger segments here.
+		info, err := os.Stat(file)
+		if must(t, err); !slices.Contains(older, file) && info.Size() > 2*firstOfLane {
 			must(t, os.Remove(file))
 		}
 	}
 	s.start()
-	c.healthy(s, 3)
-	s.atoll("volume", "recover", "disk", "--salvage", "--yes")
+	eventually(t, "all nodes are up", func() bool {
+		return !slices.ContainsFunc(s.nodes(), func(n nodeJSON) bool { return !n.Up })
+	})
+	s.mentions("the last writes", "volume", "recover", "disk", "--salvage", "--yes")
 	intact()
 }
 

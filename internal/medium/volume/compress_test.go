@@ -264,8 +264,8 @@ func TestPowerCutsWhileCompressing(t *testing.T) {
 			r.write(0, pages, shrinksByHalf)
 			r.write(40, 2, random)
 			no(t, r.v.sealAndCheckpoint(t.Context(), r.m))
-			cut := r.blackoutAtSync(at)
 			r.setCompress(true)
+			cut := r.blackoutAtSync(at)
 			r.v.Reclaim()
 			time.Sleep(time.Second)
 			for o, victim := range r.m.Movable() {
@@ -377,7 +377,7 @@ func TestTurningCompressionOff(t *testing.T) {
 		for page := int64(0); page < 800; page += 8 {
 			r.discard(page, 5)
 		}
-		if now := r.settle(); now.Stored != s.Stored || r.m.Recoding() || r.m.Garbage().Ready > 0 {
+		if now := r.settle(); now.Stored != s.Stored || r.m.Recoding() || r.m.Stats().Dead-r.m.Garbage().Ready < s.Stored/2 {
 			t.Errorf("%+v became %+v, with %+v", s, now, r.m.Garbage())
 		}
 
@@ -537,7 +537,7 @@ func TestFullClusterOfCompressedData(t *testing.T) {
 
 func TestEncryptingCompressedVolume(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
-		r.create(catalog.KindVolume, compressing(threeReplicas))
+		r.create(catalog.KindVolume, catalog.Policy{Replicas: 3, Segment: 1024, Classes: catalog.Classes{Compress: true}})
 		r.write(0, 500, shrinksByHalf)
 		r.wantCompressed(r.settle(), 500, 0.5, 0.6)
 		no(t, errors.Join(r.v.Close(t.Context()), r.m.Close(t.Context())))
