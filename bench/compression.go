@@ -43,7 +43,7 @@ func compressionScenario(name string, model rig.Model) scenario {
 // compressionBench has the volumes "plain" and "compressed", which hold the same text, and "writer".
 type compressionBench struct{ hardware }
 
-func (z *compressionBench) size() int64 { return max(256/z.scale, 8) << 20 }
+func (z *compressionBench) size() int64 { return max(192/z.scale, 8) << 20 }
 
 func (z *compressionBench) prepare(ctx context.Context) error {
 	text, err := goSource(z.size())

@@ -82,8 +82,8 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 
 	var estimate struct{ PlainBytes, StoredBytes int64 }
 	s.ask(&estimate, "set", "disk", "--compress", "--dry-run")
-	s.atoll("set", "disk", "--compress")
 	restart()
+	s.atoll("set", "disk", "--compress")
 	got := s.awaitCompression("disk", 6<<20).Compression
 	if off := float64(estimate.StoredBytes)/float64(estimate.PlainBytes) - float64(got.StoredBytes)/float64(got.PlainBytes); off < -0.05 || off > 0.05 {
 		t.Errorf("the estimate was %+v, and the result is %+v", estimate, got)
@@ -99,7 +99,7 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	intact()
 
 	t.Log("a remote copy and a mirror")
-	s.atoll("remote", "add", "vault", dir+"/vault", "--unencrypted")
+	s.atoll("remote", "add", "vault", tempDir(t), "--unencrypted")
 	s.atoll("remote", "copy", "vault", "disk")
 	s.atoll("remote", "restore", "vault", "disk", "--as", "restored")
 	s.holdsImage(second, "restored")
@@ -110,9 +110,9 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	follower.atoll("remote", "add", "east", "atoll://"+s.api(), "--credentials-file", filepath.Join(controller.data, "credential"))
 	follower.atoll("mirror", "create", "shop", "east", "disk", "--interval", "1h", "--unencrypted")
 	follower.atoll("mirror", "sync", "shop")
-	follower.atoll("set", "disk", "--compress")
 	follower.stop()
 	follower.start()
+	follower.atoll("set", "disk", "--compress")
 	follower.awaitCompression("disk", 4<<20)
 	follower.atoll("mirror", "sync", "shop")
 	follower.holdsImage(second, "disk")
@@ -126,8 +126,8 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	controller.start()
 	s.start()
 	c.healthy(s, 3)
-	s.awaitCompression("disk", 5<<20)
 	intact()
+	s.awaitCompression("disk", 5<<20)
 	s.atoll("verify")
 	restart()
 	intact()
