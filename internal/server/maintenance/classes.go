@@ -31,6 +31,9 @@ type classMover struct {
 	after  string                   // The round continues after this name.
 	layout uint32                   // layout is the State.ClassLayout for which paused holds.
 	paused map[atoll.MediumID]pause // The last visit of these media was of no use.
+
+	found bool      // This round has met a medium with a class or compression.
+	rest  time.Time // In a cluster without classes, no round begins before this time.
 }
 
 // moveClasses runs a classMover while this process leads.
@@ -38,7 +41,8 @@ func (w *Worker) moveClasses(ctx context.Context) {
 	c := &classMover{w: w, paused: map[atoll.MediumID]pause{}}
 	active := func() bool {
 		st := w.cat.State()
-		return w.leadsVerified() && len(st.Classes)+len(st.Codes) > 0 // A medium that compresses has a code.
+		mayCompress := len(st.Codes) > 0 && time.Now().After(c.rest) // A medium that compresses has a code.
+		return w.leadsVerified() && (len(st.Classes) > 0 || mayCompress)
 	}
 	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})
 }
@@ -49,10 +53,7 @@ func (c *classMover) pass(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.after = ""
-	if len(media) == classPass {
-		c.after = media[classPass-1].Name
-	}
+	c.advance(media)
 	st := c.w.cat.State()
 	layout := st.ClassLayout()
 	maps.DeleteFunc(c.paused, func(_ atoll.MediumID, p pause) bool { return layout != c.layout || time.Since(p.until) > classLongest })
@@ -78,6 +79,19 @@ func (c *classMover) pass(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// advance moves the round past some media. A round that has found nothing to look after is followed by a rest.
+func (c *classMover) advance(media []catalog.Medium) {
+	c.found = c.found || slices.ContainsFunc(media, func(m catalog.Medium) bool { return m.Policy.HasClasses() })
+	if len(media) == classPass {
+		c.after = media[classPass-1].Name
+		return
+	}
+	if !c.found {
+		c.rest = time.Now().Add(classAgain)
+	}
+	c.after, c.found = "", false
 }
 
 // needsVisit reports whether a medium is closed, may have data that belongs on another class by now, and has
