@@ -70,7 +70,7 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 		s.start()
 	}
 
-	s.create("disk", fmt.Sprint(compressibleBytes), "--redundancy", redundancy)
+	s.create("disk", fmt.Sprint(compressibleBytes, "B"), "--redundancy", redundancy)
 	s.fioCompressible("disk", "--rw=randwrite", "--do_verify=0", "--end_fsync=1")
 	run(t, "qemu-img", "convert", "-f", "raw", s.uri("disk"), first)
 	s.atoll("snapshot", "disk@first")

@@ -386,6 +386,8 @@ func TestTurningCompressionOff(t *testing.T) {
 			for _, id := range r.IDs() {
 				r.Report(id, catalog.NodeReport{Total: 1 << 50, Free: 1 << 50 / 100 * (100 - percent)})
 			}
+			time.Sleep(2 * time.Second) // The primary learns of it within a second.
+			r.m.RefreshRoom(t.Context())
 		}
 		use(90)
 		no(t, r.m.Update(t.Context(), func(m *catalog.Medium) { m.Policy = twoPlusOne }))
