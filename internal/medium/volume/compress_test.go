@@ -496,7 +496,7 @@ func TestDamageDoesNotStopCompression(t *testing.T) {
 func TestFullClusterOfCompressedData(t *testing.T) {
 	tiertest.Standard(t)
 	withZipRig(t, func(t *testing.T, r *zipRig) {
-		const disk, batch, pages = 24 << 20, 1024, 12 * 1024
+		const disk, batch, pages = 32 << 20, 1024, 12 * 1024 // Smaller disks reserve less than a segment for compaction.
 		r.Limit(disk)
 		time.Sleep(time.Millisecond)
 		r.create(catalog.KindVolume, compressing(threeReplicas))

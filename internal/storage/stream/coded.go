@@ -19,6 +19,23 @@ import (
 // repaired in the background. sums, unless nil, is set to the CRC32C of each block.
 // Errors are those of Read.
 func (n *Nodes) ReadCoded(ctx context.Context, seg atoll.SegmentID, s segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
+	return n.readCoded(ctx, seg, s, block, dst, sums, false)
+}
+
+// ReadNearest is ReadCoded, but with a code 1+M it prefers a shard of this process. All shards of such a code are equal.
+func (n *Nodes) ReadNearest(ctx context.Context, seg atoll.SegmentID, s segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
+	return n.readCoded(ctx, seg, s, block, dst, sums, s.Data == 1)
+}
+
+// localShard returns the first shard that a sound node of this process holds, or else the data shard.
+func (n *Nodes) localShard(ids []atoll.NodeID) int {
+	return max(0, slices.IndexFunc(ids, func(id atoll.NodeID) bool {
+		p, err := n.peer(id)
+		return err == nil && p.local && !p.load.slow(n.epoch) && !n.suspected(p)
+	}))
+}
+
+func (n *Nodes) readCoded(ctx context.Context, seg atoll.SegmentID, s segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32, anyShard bool) error {
 	if int64(block)+int64(len(dst)/atoll.BlockSize) > int64(s.Blocks()) {
 		return fmt.Errorf("read segment %v: blocks from %d on, it has %d: %w", seg, block, s.Blocks(), atoll.ErrNotExist)
 	}
@@ -29,6 +46,9 @@ func (n *Nodes) ReadCoded(ctx context.Context, seg atoll.SegmentID, s segment.Sh
 	r := codedReader{n: n, seg: seg, shape: s, ids: ids}
 	for len(dst) > 0 {
 		shard, at, run := s.Find(block)
+		if anyShard {
+			shard = n.localShard(ids)
+		}
 		size := int(min(int64(len(dst)), run.Bytes()))
 		var some []uint32
 		if sums != nil {
