@@ -259,7 +259,7 @@ func (b body) read(ctx context.Context, nodes *stream.Nodes, block atoll.BlockNo
 // readSums is read, and sets sums, unless nil, to the checksums of the blocks.
 func (b body) readSums(ctx context.Context, nodes *stream.Nodes, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	if b.compressed != nil {
-		return nodes.ReadNearest(ctx, b.seg, b.shape, block, dst, sums)
+		return nodes.ReadAnyShard(ctx, b.seg, b.shape, block, dst, sums)
 	}
 	if b.shape.IsCoded() {
 		return nodes.ReadCoded(ctx, b.seg, b.shape, block, dst, sums)

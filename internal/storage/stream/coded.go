@@ -22,8 +22,8 @@ func (n *Nodes) ReadCoded(ctx context.Context, seg atoll.SegmentID, s segment.Sh
 	return n.readCoded(ctx, seg, s, block, dst, sums, false)
 }
 
-// ReadNearest is ReadCoded, but with a code 1+M it prefers a shard of this process. All shards of such a code are equal.
-func (n *Nodes) ReadNearest(ctx context.Context, seg atoll.SegmentID, s segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
+// ReadAnyShard is ReadCoded, but with a code 1+M it prefers a shard of this process. All shards of such a code are equal.
+func (n *Nodes) ReadAnyShard(ctx context.Context, seg atoll.SegmentID, s segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	return n.readCoded(ctx, seg, s, block, dst, sums, s.Data == 1)
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// ReadNearest relies on this property of the library's default matrix.
+// ReadAnyShard relies on this property of the library's default matrix.
 func TestShardsOfOneDataShardAreEqual(t *testing.T) {
 	for parity := 1; parity <= atoll.MaxCopies; parity++ {
 		n := &Nodes{}
