@@ -119,6 +119,17 @@ func (m *Medium) noteIncompressible(ctx context.Context, list []atoll.Ordinal) e
 	return m.writeManifest(ctx, nil)
 }
 
+// noteEmptied asks for another manifest if a drop has left one of its compressed targets without blocks. Only that manifest
+// frees their space. The caller holds m.mu.
+func (m *Medium) noteEmptied(targets []target) {
+	for _, p := range targets {
+		if s := m.table.at(p.ordinal); s != nil && s.isCompressed() && len(m.table.moved[p.ordinal]) == 0 {
+			m.outdated.Store(true)
+			m.kick(m.keeps)
+		}
+	}
+}
+
 // SkipCompression has Uncoded leave out a damaged segment until the medium is opened again, so that others get their turn.
 func (m *Medium) SkipCompression(o atoll.Ordinal) { m.noteOnlyIndex(o) }
 

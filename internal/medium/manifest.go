@@ -446,7 +446,9 @@ func (m *Medium) adoptDrop(o atoll.Ordinal, due time.Time) {
 	}
 	s.removed = false
 	m.opts.Cache.drop(m.id, s.remapAt)
+	targets := m.table.targets(o)
 	m.table.setRemap(o, Ref{}, nil)
+	m.noteEmptied(targets)
 }
 
 // ownLane chooses where a manifest of so many blocks goes: to the bulk lane if

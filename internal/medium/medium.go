@@ -121,7 +121,7 @@ type Medium struct {
 	updates   chan struct{} // room for one: whoever changes the record
 
 	shardsLeft atomic.Bool // the head may list a coded segment that nobody writes
-	outdated   atomic.Bool // The manifest lists a completed replica as unverified.
+	outdated   atomic.Bool // The manifest lists a completed replica as unverified, or an empty compressed segment.
 
 	tenure atomic.Pointer[tenure]
 	dead   atomic.Bool // the epoch or lease is lost, or the medium is closed
