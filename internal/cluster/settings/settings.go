@@ -31,6 +31,8 @@ type Settings struct {
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
 
+	Compress bool // Sealed data is compressed at the age Classes.ColdAfter. Classes.Compress is not used here.
+
 	Exclusive bool // An exclusive volume admits one client at a time, and no restore while it has one.
 }
 
@@ -85,7 +87,11 @@ func declarations() []declaration {
 		// The caller checks that the cluster has the classes.
 		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelClasses, what: "a disk class"}, value[catalog.Classes]{
 			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
-			check: catalog.Classes.Check,
+			check: checkClasses,
+		}),
+		// The caller checks that the kind and the redundancy allow it.
+		declare(rules{key: "compress", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelCompression, what: "compression"}, value[bool]{
+			field: func(s *Settings) *bool { return &s.Compress }, codec: codec[bool]{loadCompress, storeCompress},
 		}),
 		declare(rules{key: reserved + "limits", mutable: anytime}, value[qos.Limits]{
 			field: func(s *Settings) *qos.Limits { return &s.Limits }, codec: encoded(parseLimits, formatLimits),
@@ -133,19 +139,37 @@ func loadPolicy(m *catalog.Medium, _ string) catalog.Policy {
 // storePolicy keeps the size of segments, and the classes.
 func storePolicy(m *catalog.Medium, _ string, p catalog.Policy) {
 	p.Segment, p.Classes = cmp.Or(p.Segment, m.Policy.Segment), m.Policy.Classes
-	replacePolicy(m, p)
+	ReplacePolicy(m, p)
 }
 
-func loadClasses(m *catalog.Medium, _ string) catalog.Classes { return m.Policy.Classes }
+func loadClasses(m *catalog.Medium, _ string) catalog.Classes {
+	c := m.Policy.Classes
+	c.Compress = false
+	return c
+}
+
+// checkClasses allows an age without a cold class, because compression may use it.
+func checkClasses(c catalog.Classes) error {
+	c.Compress = true
+	return c.Check()
+}
+
+func loadCompress(m *catalog.Medium, _ string) bool { return m.Policy.Compress }
+
+func storeCompress(m *catalog.Medium, _ string, on bool) {
+	p := m.Policy
+	p.Compress = on
+	ReplacePolicy(m, p)
+}
 
 func storeClasses(m *catalog.Medium, _ string, c catalog.Classes) {
 	p := m.Policy
-	p.Classes = c
-	replacePolicy(m, p)
+	p.Classes, p.Compress = c, m.Policy.Compress
+	ReplacePolicy(m, p)
 }
 
-// replacePolicy notes a code of which shards may remain.
-func replacePolicy(m *catalog.Medium, p catalog.Policy) {
+// ReplacePolicy gives a medium a policy, and notes a code of which shards may remain.
+func ReplacePolicy(m *catalog.Medium, p catalog.Policy) {
 	if old := m.Policy.SealedCode(); old.Data > 0 && old != p.SealedCode() && !slices.Contains(m.FormerCodes, old) {
 		m.FormerCodes = append(slices.Clone(m.FormerCodes), old)
 	}

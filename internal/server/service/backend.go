@@ -192,8 +192,8 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
-	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
+	classes := changeClasses(catalog.Classes{Compress: r.Compress}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
+	if err := cmp.Or(checkCompression(r.Compress, kind), b.checkClasses(withClasses(policy, classes), catalog.Policy{})); err != nil {
 		return nil, err
 	}
 	m := catalog.Medium{
@@ -201,7 +201,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 		Created: time.Now().UTC(),
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
-	asked.MinReplicas, asked.Exclusive = int(r.MinReplicas), r.Exclusive
+	asked.MinReplicas, asked.Exclusive, asked.Compress = int(r.MinReplicas), r.Exclusive, r.Compress
 	if err := cmp.Or(settings.Create(&m, asked, r.Properties), asked.CheckLevel(b.cat.State())); err != nil {
 		return nil, err
 	}
@@ -411,7 +411,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
 	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
 	v.Encryption, v.Exclusive = encryptionOf(r), s.Exclusive
-	addClasses(v, s.Classes)
+	addClasses(v, r.Policy.Classes)
 	v.Public = settings.IsPublic(r)
 	v.LockedUntil, v.ScheduleLock, v.ScheduleSkipsUnchanged = lockedUntil(r.Lock, b.cat.Clock().Read()), scheduleLock(s), s.SkipUnchanged
 	v.MinReplicas, v.EffectiveMinReplicas = int32(s.MinReplicas), int32(settings.MinReplicas(b.cat.State(), &r))
@@ -436,7 +436,7 @@ func describeOpen(v *atollv1.Volume, o *mediaset.Handle) {
 	addSummary(v, o.Summary())
 	// Neither Stored nor Log counts what open segments hold from before the mark, but all live data is in
 	// some segment.
-	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live)), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
+	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live-v.Compression.GetSavedBytes())), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
 	v.CodedBytes, v.RawBytes = proto.Int64(ms.Coded), proto.Int64(ms.Raw)
 	v.ReclaimableBytes, v.ShortSegments = proto.Int64(ms.Reclaimable), proto.Int32(int32(ms.Unverified))
 }

@@ -53,6 +53,8 @@
  * @property {boolean} [scheduleSkipsUnchanged]
  * @property {import('./permissions.js').Permissions} [permissions] The console adds this field and the next.
  * @property {boolean} [parentReadable]
+ * @property {boolean} [compress]
+ * @property {{savedBytes?: string, plainBytes?: string}} [compression]
  */
 
 /**

@@ -24,6 +24,16 @@ export function parentLink({ parent = '', parentReadable }) {
 
 /**
  * @param {Medium} medium
+ * @returns {string | undefined}
+ */
+function compressionLine({ compress, compression }) {
+  const state = compress ? 'on' : 'off'
+  if (Number(compression?.savedBytes) > 0) return `${state}; saves ${bytes(compression?.savedBytes)} of ${bytes(compression?.plainBytes)}`
+  return compress ? state : undefined
+}
+
+/**
+ * @param {Medium} medium
  * @param {import('./page.js').Edit} edit
  * @returns {HTMLElement[]}
  */
@@ -51,6 +61,7 @@ export function details(medium, edit) {
     setting('Redundancy', redundancy(medium.redundancy), changeRedundancy, 'SetRedundancy'),
     setting('Minimum replicas', minimum, changeMinReplicas, 'SetRedundancy'),
     ['Disk class', diskClasses(medium)],
+    ['Compression', compressionLine(medium)],
     setting('Schedule', describeScheduleOf(medium), changeSchedule, 'SetSchedule'),
     ['Last lock ends', medium.lockedUntil && dateTime(medium.lockedUntil)],
     ['Last copy', medium.remoteCopies?.map(copyLine)],
