@@ -129,35 +129,46 @@ func (p *peersOnLinks) addCeph(ctx context.Context) error {
 	return p.addVolumes(ctx, "Ceph", c.image("large", p.linked.size), c.image("small", smallVolume))
 }
 
-// addMinIO leaves MinIO's renames unsynced, as by default, since sync(2) would flush the disks of all hosts.
 func (p *peersOnLinks) addMinIO(ctx context.Context) error {
+	bucket, err := p.linked.startMinIO(ctx, &p.cleanups, 2, 3)
+	if err == nil {
+		p.addStream("S3", "MinIO", func() error { return bucket.curl(p.Servers[0], "object", "-T", p.source) })
+	}
+	return err
+}
+
+// startMinIO starts a server on each host, with so many drives each, and so many parity shards. It leaves MinIO's renames
+// unsynced, as by default, since sync(2) would flush the disks of all hosts.
+func (l *linked) startMinIO(ctx context.Context, undo *cleanups, perHost, parity int) (rigBucket, error) {
 	const port = ":9100"
 	if err := installed(peerCommand(ctx, "", "minio").Path); err != nil {
-		return err
+		return rigBucket{}, err
 	}
 	var dirs, drives []string
-	for _, s := range p.Servers {
-		for _, dir := range []string{s.OnDisk("minio1"), s.OnDisk("minio2")} {
+	for _, s := range l.Servers {
+		for i := range perHost {
+			dir := s.OnDisk(fmt.Sprint("minio", i+1))
 			dirs, drives = append(dirs, dir), append(drives, "http://"+s.Addr+port+dir)
 		}
 	}
-	for _, s := range p.Servers {
+	for _, s := range l.Servers {
 		err := s.Within(func() error {
-			_, err := p.daemon(minioServer(ctx, s.Dir, s.Addr+port, drives, "off"))
+			cmd := minioServer(ctx, s.Dir, s.Addr+port, drives, "off")
+			cmd.Env = append(cmd.Env, fmt.Sprint("MINIO_STORAGE_CLASS_STANDARD=EC:", parity))
+			_, err := undo.daemon(cmd)
 			return err
 		})
 		if err != nil {
-			return err
+			return rigBucket{}, err
 		}
 	}
-	s := p.Servers[0]
+	s := l.Servers[0]
 	bucket := rigBucket{s.Addr + port, peerKey, peerSecret}
 	if err := untilOK(ctx, time.Minute, func(context.Context) error { return bucket.curl(s, "", "-X", "PUT") }); err != nil {
-		return err
+		return bucket, err
 	}
-	p.addStream("S3", "MinIO", func() error { return bucket.curl(s, "object", "-T", p.source) })
 	// A server also takes writes while it has reached only four drives.
-	return untilOK(ctx, time.Minute, func(context.Context) error {
+	return bucket, untilOK(ctx, time.Minute, func(context.Context) error {
 		key := rand.Text()
 		err := bucket.curl(s, key, "-X", "PUT", "-d", "x")
 		for i := 0; i < len(dirs) && err == nil; i++ {

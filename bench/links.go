@@ -18,7 +18,7 @@ import (
 // rigS3 is where each of Atoll's servers in the rig offers S3 to its own host.
 const rigS3 = "127.0.0.1:9000"
 
-// linked is a cluster on modelled SSDs whose links limit its speed.
+// linked is a cluster on modelled disks and shaped links.
 type linked struct {
 	rig.Cluster
 	size   int64  // A link carries so many bytes during one measurement.
@@ -29,10 +29,15 @@ type linked struct {
 
 // startLinked starts servers with default settings, and makes a bucket. The world's end stops them.
 func (b *versionsBench) startLinked(ctx context.Context, w *rig.World, servers, mbits int) (*linked, error) {
+	return b.startLinkedOn(ctx, w, servers, mbits, rig.SSD())
+}
+
+// startLinkedOn is startLinked with any model of disk.
+func (b *versionsBench) startLinkedOn(ctx context.Context, w *rig.World, servers, mbits int, model rig.Model) (*linked, error) {
 	if err := installed("fio", "curl", "dd"); err != nil {
 		return nil, err
 	}
-	l := &linked{Cluster: rig.Cluster{World: w, Mbits: mbits, Model: rig.SSD(), Args: []string{"--s3", rigS3}}, source: w.Path("source")}
+	l := &linked{Cluster: rig.Cluster{World: w, Mbits: mbits, Model: model, Args: []string{"--s3", rigS3}}, source: w.Path("source")}
 	l.size = max(int64(l.bytesPerSecond()*b.second.Seconds())/piece, 1) * piece
 	roles := []string{rig.Full, rig.Full, rig.Full, rig.Storage, rig.Storage, rig.Storage}
 	// The modelled disks keep uniform blocks in little memory, and no store compresses by default.

@@ -74,6 +74,8 @@ func parts() []part {
 		{rigScenario("links peers", (*versionsBench).linkPeers), 5, 3 * time.Second, nil},
 		{rigScenario("links six", (*versionsBench).sixServers), 5, 4 * time.Second, nil},
 		{rigScenario("links gateway", (*versionsBench).throughGateway), 1, 2 * time.Second, nil},
+		{codedScenario("coded links", 300, rig.SSD()), 1, time.Second, nil},
+		{codedScenario("coded disks", 1000, narrowDisk()), 1, time.Second, nil},
 		{rigScenario("commits", (*versionsBench).commits), 5, 2 * time.Second, nil},
 		{scenario{"idle servers", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
 	}
@@ -123,7 +125,7 @@ func main() {
 func parseFlags() (o options, list bool, err error) {
 	flag.BoolVar(&list, "list", false, "print the names that -only chooses from")
 	only := flag.String("only", "", "regular expression: scenarios and rows to run")
-	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced;\nof links peers: atoll, ceph, minio")
+	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced;\nof links peers: atoll, ceph, minio; of coded: atoll, minio")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds; medians are reported (default 5 on three servers, otherwise 3)")
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
 	size := flag.String("size", "1G", "size of a volume or large file on three servers")
