@@ -70,6 +70,7 @@ const (
 
 	// Level 8 is not released yet.
 
+	LevelDirectShards   = 8 // New data can go straight to shards; an older server would skip it in a replay.
 	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
 	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.
 )

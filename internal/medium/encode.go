@@ -341,7 +341,7 @@ func (e *encoder) read(ctx context.Context, b atoll.BlockNo, dst []byte) error {
 // registered without hearing of it is given up: there is one at a time.
 func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, size atoll.BlockNo) (seg atoll.SegmentID, err error) {
 	err = m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
-		if h, err = withoutShards(h); err != nil {
+		if h, err = m.withoutShards(h); err != nil {
 			return h, err
 		}
 		h, seg, err = headRegister(h, catalog.Shards, copyset, size, m.opts.maxListed())

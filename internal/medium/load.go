@@ -38,6 +38,7 @@ func (m *Medium) loadManifest(ctx context.Context, h catalog.Head) error {
 	}
 	m.doomLoaded()
 	m.mergeHead(h)
+	m.dropUnlistedShards(h)
 	m.countOwn()
 	if err := m.loadRemaps(ctx); err != nil {
 		return err

@@ -113,9 +113,7 @@ func (r *restorer) restorePacks(ctx context.Context, packs []*packUse) error {
 	return inParallel(ctx, r.workers, len(packs), func(ctx context.Context, reader *packReader, i int) error {
 		reader.remote, reader.medium, reader.progress = r.Remote, r.from.id.medium, r.progress
 		unread := packs[i].slots
-		err := reader.readSlots(ctx, packs[i].pack.packID, &unread, func(pieces []piece) error {
-			return forEach(ctx, pieceRequests, pieces, r.write)
-		})
+		err := r.restorePack(ctx, reader, packs[i].pack.packID, &unread)
 		if r.salvager != nil && damageOf(err) != nil {
 			err = r.salvager.skipPages(packs[i].pack.packID, unread)
 		}
@@ -137,9 +135,15 @@ func (r *restorer) restorePacks(ctx context.Context, packs []*packUse) error {
 }
 
 func (r *restorer) write(ctx context.Context, p piece) error {
-	off := int64(p.page) * PageSize
-	if off+int64(len(p.data)) > r.from.record.Size {
+	if err := r.checkEnd(p); err != nil {
+		return err
+	}
+	return r.dst.WriteAt(ctx, p.data, int64(p.page)*PageSize)
+}
+
+func (r *restorer) checkEnd(p piece) error {
+	if int64(p.page)*PageSize+int64(len(p.data)) > r.from.record.Size {
 		return fmt.Errorf("it has data beyond its end: %w", atoll.ErrCorrupt)
 	}
-	return r.dst.WriteAt(ctx, p.data, off)
+	return nil
 }

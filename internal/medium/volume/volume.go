@@ -130,6 +130,7 @@ type Volume struct {
 
 	replayChecked atomic.Int64 // The seeks of a replay were last estimated then, in nanoseconds of the clock.
 
+	direct    directQueue
 	uncertain uncertainPages
 	external  Pages // If it is set, external replaces the map and the log.
 
@@ -198,6 +199,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.wg.Go(v.checkpoints)
 		v.wg.Go(v.settler)
 		v.wg.Go(v.reaper)
+		v.startDirect()
 		for i := range compactors {
 			v.wg.Go(func() { v.compactor(i == 0) })
 		}

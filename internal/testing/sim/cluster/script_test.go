@@ -15,7 +15,7 @@ const (
 	scriptedServers = 3
 )
 
-var scripts = map[string]func(*world){"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking}
+var scripts = map[string]func(*world){"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking, "uploads": (*world).runUploads}
 
 // runScript keeps a medium of each kind busy on three servers. One server loses power, and later all do.
 // No seed is sure to draw that, because any change of the product changes a seed's history.
