@@ -281,6 +281,21 @@ func (m *Medium) isDirect(o atoll.Ordinal, s *slot) bool {
 	return s.live.Load() > 0 || s.saved > 0 || m.direct.linked[o] && o >= m.mu.man.Mark.direct
 }
 
+// MiscodedAfterMark reports whether a direct segment has another code than the policy, and needs a checkpoint before
+// Miscoded can list it.
+func (m *Medium) MiscodedAfterMark() bool {
+	code := m.Info().Policy.SealedCode()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for o := range m.direct.linked {
+		s := m.table.at(o)
+		if st, _, _ := s.get(); st == stateLive && s.code() != code && o >= m.mu.man.Mark.direct {
+			return true
+		}
+	}
+	return false
+}
+
 // PassDirect makes the hot lane go on in a segment with a higher ordinal than that of any direct one. The kind calls it
 // before it appends a version's record, because the order of places tells what a version holds.
 func (m *Medium) PassDirect(ctx context.Context) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -82,19 +83,19 @@ func parseLink(p []byte) (*directLink, error) {
 	return l, nil
 }
 
-// Links returns an entry for the hot lane that makes n records count, from number first on. n is at most MaxLinks.
+// Links returns an entry for the hot lane that makes n records count, from number first on.
 func (d *Direct) Links(first, n int) *stream.Entry {
 	e := &stream.Entry{Verbatim: true}
 	for i := first; i < first+n; i++ {
 		l := directLink{seg: d.seg, entry: d.entry(), record: d.list[i].Record}
 		_, l.block, l.sums = d.Place(i)
-		e.Add(segment.Record{Kind: kindLink, Blocks: 1, Key: uint64(d.seg.Ordinal)}, nil, l.encode())
+		buf := host.Alloc(atoll.BlockSize)
+		copy(buf.Bytes(), l.encode())
+		e.Add(segment.Record{Kind: kindLink, Blocks: 1, Key: uint64(d.seg.Ordinal)}, buf, buf.Bytes())
+		buf.Release()
 	}
 	return e
 }
-
-// MaxLinks is how many links fit into one entry, whatever the size of segments.
-const MaxLinks = 16
 
 // link replays the record that a link in a hot segment stands for.
 func (r *replayer) link(ctx context.Context, hot atoll.SegmentID, at Record) error {

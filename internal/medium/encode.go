@@ -439,7 +439,7 @@ func (m *Medium) Uncoded() (list []Victim, late int64) {
 // sealed, that are to be brought into the form that the policy asks for.
 func (m *Medium) Recoding() bool {
 	policy := m.Info().Policy
-	if bad := len(m.Miscoded(1)) > 0 || m.OffClassAfterMark(); bad || policy.SealedCode().Data == 0 {
+	if bad := len(m.Miscoded(1)) > 0 || m.OffClassAfterMark() || m.MiscodedAfterMark(); bad || policy.SealedCode().Data == 0 {
 		return bad
 	}
 	u := m.uncoded()

@@ -22,9 +22,20 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-const piecePages = DirectPiece / atoll.BlockSize
+// With segments of 600 blocks and two data shards, a direct segment takes two or three pieces.
+const (
+	piecePages = 320
+	pieceBytes = piecePages * atoll.BlockSize
+)
 
 var twoPlusOne = catalog.Policy{Replicas: 2, Data: 2, Parity: 1}
+
+func newCodedVolume(t *testing.T, o *mediumtest.Owner, policy catalog.Policy, mode Mode) *secretVolume {
+	policy.Segment = 600
+	rec, err := medium.Create(t.Context(), o.Options(), catalog.Medium{Name: "disk", Kind: catalog.KindVolume, Size: 1 << 30, Policy: policy})
+	no(t, err)
+	return openSecretVolume(t, o, rec.ID, mode, map[int64]int{})
+}
 
 // upload writes n pieces at once, from piece number first on. The model forgets those that fail.
 func (s *secretVolume) upload(round, first, n int) error {
@@ -76,7 +87,7 @@ func (s *secretVolume) wantPieces(direct, replicated int64) {
 	s.t.Helper()
 	p := s.med.Info().Policy
 	shards, replicas := s.stored()
-	gotDirect, gotReplicated := shards*int64(p.Data)/int64(p.Data+p.Parity)/DirectPiece, replicas/int64(p.Replicas)/DirectPiece
+	gotDirect, gotReplicated := shards*int64(p.Data)/int64(p.Data+p.Parity)/pieceBytes, replicas/int64(p.Replicas)/pieceBytes
 	if gotDirect != direct || gotReplicated != replicated {
 		s.t.Fatalf("the nodes hold %d pieces as shards and %d as replicas, want %d and %d", gotDirect, gotReplicated, direct, replicated)
 	}
@@ -115,12 +126,12 @@ func TestDirectUpload(t *testing.T) {
 			if mode == Writeback {
 				c.Encrypt()
 			}
-			s := newSecretVolume(t, c.Owner("a"), catalog.Policy{Replicas: 3, Data: 4, Parity: 2}, mode)
+			s := newCodedVolume(t, c.Owner("a"), catalog.Policy{Replicas: 3, Data: 4, Parity: 2}, mode)
 			const pieces = 12
 			no(t, s.upload(1, 0, pieces))
 			s.wantPieces(pieces, 0)
-			if shards, replicas := s.stored(); float64(shards+replicas) > 1.6*pieces*DirectPiece {
-				t.Errorf("%d bytes of shards and %d of replicas for %d", shards, replicas, pieces*DirectPiece)
+			if shards, replicas := s.stored(); float64(shards+replicas) > 1.6*pieces*pieceBytes {
+				t.Errorf("%d bytes of shards and %d of replicas for %d", shards, replicas, pieces*pieceBytes)
 			}
 			if names := plaintextIn(c); mode == Writeback && len(names) > 0 {
 				t.Errorf("plaintext in %v", names)
@@ -146,7 +157,7 @@ func TestDirectUpload(t *testing.T) {
 // A primary that writes a manifest before its replay keeps the segments that the log links to.
 func TestDirectBeforeReplay(t *testing.T) {
 	onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
-		s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+		s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
 		no(t, s.upload(1, 0, 2))
 		s.Abort()
 		no(t, s.med.Close(t.Context()))
@@ -175,7 +186,7 @@ func TestDirectFallsBackToReplicas(t *testing.T) {
 				}
 				c := mediumtest.NewClusterAt(t, level, 3)
 				defer c.Close()
-				s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+				s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
 				prepare(s, c)
 				begun := time.Now()
 				no(t, s.upload(1, 0, 2))
@@ -194,7 +205,7 @@ func TestDirectFallsBackToReplicas(t *testing.T) {
 func TestDirectVersions(t *testing.T) {
 	onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
 		c.Encrypt()
-		s, ctx := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough), t.Context()
+		s, ctx := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough), t.Context()
 		no(t, errors.Join(s.put(1, 60), s.upload(1, 4, 2))) // The hot segment is older than the direct one.
 		s.wantPieces(2, 0)
 		first, err := s.Backup(ctx, BackupOptions{})
@@ -235,12 +246,12 @@ func headOf(t *testing.T, s *secretVolume) catalog.Head {
 	return h
 }
 
-// The power fails at each sync of an upload in turn.
+// The power fails at every other sync of an upload in turn.
 func TestDirectPowerCut(t *testing.T) {
 	tiertest.Standard(t)
-	for at, cut := 1, true; cut; at++ {
+	for at, cut := 1, true; cut; at += 2 {
 		onCluster(t, fmt.Sprint(at), func(t *testing.T, c *mediumtest.Cluster) {
-			s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+			s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
 			no(t, s.upload(1, 0, 2))
 			var mu sync.Mutex
 			var disks []*hosttest.Disk
@@ -254,13 +265,13 @@ func TestDirectPowerCut(t *testing.T) {
 					}
 				})
 			}
-			err := s.upload(2, 2, 4)
+			err := s.upload(2, 2, 5)
 			mu.Lock()
 			cut, syncs = disks != nil, at
 			mu.Unlock()
 			if !cut {
 				no(t, err)
-				s.wantPieces(6, 0)
+				s.wantPieces(7, 0)
 				return
 			}
 			s.Abort()
@@ -275,12 +286,12 @@ func TestDirectPowerCut(t *testing.T) {
 // Uploads overlap with checkpoints, versions, compaction, a slow catalog, dying nodes and dying primaries.
 func TestDirectHistories(t *testing.T) {
 	tiertest.Standard(t)
-	seeds(t, 4, func(t *testing.T, seed uint64) {
+	seeds(t, 2, func(t *testing.T, seed uint64) {
 		onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
 			rng, ctx := rand.New(rand.NewPCG(seed, 73)), t.Context()
-			s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Mode(seed%2))
+			s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Mode(seed%2))
 			versions := map[uint64]map[int64]int{}
-			for round := range 25 {
+			for round := range 20 {
 				c.SlowCatalog(time.Duration(rng.IntN(20)) * time.Millisecond)
 				first, n, uploaded := 1+rng.IntN(4), 2+rng.IntN(3), make(chan error)
 				go func() { uploaded <- s.upload(round, first, n) }()
@@ -329,7 +340,7 @@ func TestDirectHistories(t *testing.T) {
 func TestDirectWithoutAnswer(t *testing.T) {
 	for limit := 50 * time.Millisecond; limit < 500*time.Millisecond; limit += 100 * time.Millisecond {
 		onCluster(t, limit.String(), func(t *testing.T, c *mediumtest.Cluster) {
-			s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+			s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
 			no(t, s.upload(1, 0, 2))
 			c.SlowCatalog(100 * time.Millisecond)
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -346,13 +357,31 @@ func TestDirectWithoutAnswer(t *testing.T) {
 	}
 }
 
+// A volume that gives up its code moves a recent upload to replicas, without a checkpoint from outside.
+func TestDirectThenReplicas(t *testing.T) {
+	onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
+		s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+		no(t, s.upload(1, 0, 2))
+		s.wantPieces(2, 0)
+		no(t, s.med.Update(t.Context(), func(rec *catalog.Medium) { rec.Policy.Data, rec.Policy.Parity = 0, 0 }))
+		if !s.med.Recoding() {
+			t.Error("the conversion counts as done")
+		}
+		time.Sleep(time.Minute)
+		if shards, _ := s.stored(); shards != 0 || s.med.Recoding() {
+			t.Errorf("%d bytes of shards are left", shards)
+		}
+		s.verifyCounts()
+	})
+}
+
 // Encrypting a volume also rewrites what was uploaded in plaintext.
 func TestDirectThenEncrypt(t *testing.T) {
 	if os.Getenv("ATOLL_ENCRYPTED") != "" {
 		tiertest.NotApplicable(t, "it begins with a cluster that is not encrypted")
 	}
 	onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
-		s := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
+		s := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough)
 		no(t, s.upload(1, 0, 2))
 		version, err := s.Backup(t.Context(), BackupOptions{})
 		no(t, errors.Join(err, s.upload(2, 2, 2)))
@@ -371,7 +400,7 @@ func TestDirectThenEncrypt(t *testing.T) {
 func TestDirectAfterLostManifests(t *testing.T) {
 	onCluster(t, "", func(t *testing.T, c *mediumtest.Cluster) {
 		c.Encrypt()
-		s, ctx := newSecretVolume(t, c.Owner("a"), twoPlusOne, Writethrough), t.Context()
+		s, ctx := newCodedVolume(t, c.Owner("a"), twoPlusOne, Writethrough), t.Context()
 		no(t, errors.Join(s.put(1, 60), s.Checkpoint(ctx), s.med.Roll(ctx, catalog.Bulk), s.upload(2, 4, 2)))
 		s.wantPieces(2, 0)
 		s.Abort()

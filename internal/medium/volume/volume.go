@@ -195,11 +195,11 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.ckpt <- struct{}{}
 	}
 	if !o.ReadOnly && !o.passive {
+		v.startDirect()
 		v.pool.join(v)
 		v.wg.Go(v.checkpoints)
 		v.wg.Go(v.settler)
 		v.wg.Go(v.reaper)
-		v.startDirect()
 		for i := range compactors {
 			v.wg.Go(func() { v.compactor(i == 0) })
 		}
