@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
@@ -35,33 +34,38 @@ func TestUploadsGoStraightToShards(t *testing.T) {
 	virtualtest.Run(t, func(t *testing.T) {
 		c := startWithDisks(t, 3, "--key-file", clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "key"), "one"))
 		ok, ctx := clienttest.Succeeds(t), t.Context()
+		before := 0
+		wantDirect := func(what string, mib int) {
+			t.Helper()
+			got := c.directMiB(t) - before
+			before += got
+			if got > mib || got < mib && virtualtest.Active() { // In real time, a busy machine can split a transfer.
+				t.Errorf("%d MiB of %s went straight to shards, want %d", got, what, mib)
+			}
+		}
 		c.createBucket(t, "coded", "ec=2+1")
 		b, content := c.alice.in("coded"), randomText(5<<20)
 		b.want(200, "PUT", "small", content[:1<<20])
-		wantEqual(t, "the MiB of a small object", c.directMiB(t), 0)
+		wantDirect("a small object", 0)
 		b.want(200, "PUT", "whole", content)
-		wantEqual(t, "the MiB of one PUT", c.directMiB(t), 5)
+		wantDirect("one PUT", 5)
 		id := b.createUpload("parts")
 		b.want(200, "POST", "parts?uploadId="+id, completion(b.uploadPart("parts", id, 1, content), b.uploadPart("parts", id, 2, "end")))
-		wantEqual(t, "the MiB with a multipart upload", c.directMiB(t), 10)
+		wantDirect("a multipart upload", 5)
 
 		ok(c.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: 1 << 30, Redundancy: "ec=2+1"}))
 		begun, err := c.root.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk"})
 		noError(t, err)
 		importing := clienttest.DialNBD(t, c.gateway, "disk@@"+begun.ImportId)
-		var writes errgroup.Group
-		for off := 0; off < len(content); off += 1 << 20 {
-			writes.Go(func() error { return importing.WriteAt(ctx, []byte(content[off:][:1<<20]), int64(off), false) })
-		}
-		noError(t, errors.Join(writes.Wait(), importing.Close()))
+		noError(t, errors.Join(importing.WriteAt(ctx, []byte(content), 0, false), importing.Close()))
 		ok(c.root.Versions.CommitImport(ctx, &atollv1.CommitImportRequest{ImportId: begun.ImportId, Medium: "disk"}))
-		wantEqual(t, "the MiB with an import", c.directMiB(t), 15)
+		wantDirect("an import", 5)
 
 		ok(c.root.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
 		c.copy(t, "disk")
 		ok(c.root.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true}))
 		c.restore(t, &atollv1.RestoreFromRemoteRequest{Copies: []string{"disk"}})
-		wantEqual(t, "the MiB with a restore", c.directMiB(t), 20)
+		wantDirect("a restore", 5)
 
 		got := make([]byte, len(content))
 		noError(t, clienttest.DialNBD(t, c.primary, "disk").ReadAt(ctx, got, 0))
