@@ -2,10 +2,12 @@ package medium
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
@@ -121,7 +123,7 @@ func (d *Direct) plan(code catalog.Code) (runs []Run, err error) {
 // register chooses the nodes, and gives the segment its name (M1) and its salt (EN2).
 func (d *Direct) register(ctx context.Context, class string) error {
 	m, size := d.m, d.shape.Blocks()
-	set, err := m.opts.Nodes.PickCodedIn(ctx, class, d.shape.Data, d.shape.Parity)
+	set, err := d.pickNodes(ctx, class)
 	if err == nil {
 		set, err = m.opts.Catalog.ShardCopyset(ctx, set, d.shape.Data)
 	}
@@ -160,6 +162,33 @@ func (d *Direct) register(ctx context.Context, class string) error {
 	m.direct.linked[d.seg.Ordinal], m.direct.newest = true, max(m.direct.newest, d.seg.Ordinal)
 	m.settleLocked(d.seg, entry{State: stateOpen, Lane: catalog.Shards, Copyset: set.ID, Size: size, Salt: d.cipher.Salt})
 	return nil
+}
+
+// pickNodes waits a moment for nodes that are up but slow. The segment before may have made them so, and replicas would
+// only add to their load.
+func (d *Direct) pickNodes(ctx context.Context, class string) (catalog.Copyset, error) {
+	const patience, pause = time.Second, 50 * time.Millisecond
+	for until := time.Now().Add(patience); ; {
+		set, err := d.m.opts.Nodes.PickCodedIn(ctx, class, d.shape.Data, d.shape.Parity)
+		if !errors.Is(err, atoll.ErrUnavailable) || time.Now().After(until) || d.m.nodesUp(class) < d.shape.Shards() || sleep(ctx, pause) != nil {
+			return set, err
+		}
+	}
+}
+
+// nodesUp counts the active nodes of a disk class, or of all for "", that are up.
+func (m *Medium) nodesUp(class string) int {
+	st := m.opts.Catalog.State()
+	var up []atoll.NodeID
+	for id, n := range st.Nodes {
+		if n.State == catalog.NodeActive && n.Up {
+			up = append(up, id)
+		}
+	}
+	if class == "" {
+		return len(up)
+	}
+	return st.CountInClass(up, class)
 }
 
 func (d *Direct) code() catalog.Code { return catalog.Code{Data: d.shape.Data, Parity: d.shape.Parity} }

@@ -25,12 +25,15 @@ const (
 	// DirectLeast and directMost bound a direct segment, unless the medium's segments are smaller.
 	DirectLeast = 4 << 20
 	directMost  = 32 << 20
-	// A segment begins when no write has come for directGap. Too few bytes wait for directLongGap, and then get replicas.
+	// A segment begins when no write has come for directGap. Too few bytes wait for directLongGap. Then they get replicas,
+	// unless another segment was written within directStream, which makes them the ends of larger transfers.
 	directGap     = 5 * time.Millisecond
 	directLongGap = 50 * time.Millisecond
+	directStream  = time.Second
 	// directWait bounds the wait for a segment. It leaves a request the time to write replicas.
 	directWait = atoll.RequestTimeout / 2
-	// No write waits for directRest after a segment has failed, or after directMisses waits in a row were for too few bytes.
+	// No write waits for directRest after directMisses waits in a row were for too few bytes, or after a segment has
+	// failed. The rest is shorter if that has failed quickly.
 	directRest   = 10 * time.Second
 	directMisses = 8
 )
@@ -50,6 +53,7 @@ type directQueue struct {
 	waiting []*directWrite
 	arrived time.Time // The last write came then.
 	running int       // So many segments are being written.
+	wrote   time.Time // The last segment was complete then.
 	misses  int
 	resume  time.Time // No write is taken before.
 }
@@ -247,8 +251,10 @@ func (v *Volume) startSegment() time.Duration {
 		if q.misses++; q.misses == directMisses {
 			q.misses, q.resume = 0, time.Now().Add(directRest)
 		}
-		q.refuse()
-		return 0
+		if time.Since(q.wrote) > directStream {
+			q.refuse()
+			return 0
+		}
 	}
 	claim := v.opts.Memory.Share(budget.Shards).Claim()
 	if !claim.TryWithin(q.m.DirectMemory(bytes)) {
@@ -258,7 +264,10 @@ func (v *Volume) startSegment() time.Duration {
 		return 0
 	}
 	group := slices.Clone(q.waiting[:n])
-	q.waiting, q.misses = slices.Delete(q.waiting, 0, n), 0
+	q.waiting = slices.Delete(q.waiting, 0, n)
+	if bytes >= least {
+		q.misses = 0
+	}
 	q.running++
 	q.wake()
 	v.wg.Go(func() { v.writeSegment(group, &claim) })
@@ -282,13 +291,16 @@ func (v *Volume) writeSegment(group []*directWrite, claim *budget.Claim) {
 		w.first, records = len(records), append(records, w.records...)
 	}
 	ctx, cancel := context.WithTimeout(v.ctx, directWait)
+	begun := time.Now()
 	seg, err := q.m.WriteDirect(ctx, records)
 	cancel()
 	claim.Release()
 	q.mu.Lock()
 	q.running--
 	if err != nil {
-		q.resume = time.Now().Add(directRest)
+		q.resume = time.Now().Add(min(directRest/10+2*time.Since(begun), directRest))
+	} else {
+		q.wrote = time.Now()
 	}
 	q.mu.Unlock()
 	q.wake()
@@ -298,7 +310,7 @@ func (v *Volume) writeSegment(group []*directWrite, claim *budget.Claim) {
 		close(w.ready)
 	}
 	if err != nil {
-		v.log.DebugContext(v.ctx, "large writes get replicas first", "err", err)
+		v.log.InfoContext(v.ctx, "large writes get replicas first", "err", err)
 		return
 	}
 	for _, w := range group {
