@@ -185,9 +185,6 @@ func (m *Medium) nodesUp(class string) int {
 			up = append(up, id)
 		}
 	}
-	if class == "" {
-		return len(up)
-	}
 	return st.CountInClass(up, class)
 }
 

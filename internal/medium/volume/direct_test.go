@@ -345,7 +345,7 @@ func TestDirectWithoutAnswer(t *testing.T) {
 			c.SlowCatalog(100 * time.Millisecond)
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
-			if d, err := s.med.WriteDirect(ctx, newDirectWrite(0, nil, make([]byte, DirectPiece)).records); err == nil {
+			if d, err := s.med.WriteDirect(ctx, newDirectWrite(0, nil, make([]byte, pieceBytes)).records); err == nil {
 				d.Release()
 			}
 			c.SlowCatalog(0)
