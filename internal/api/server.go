@@ -43,6 +43,7 @@ type Backend interface {
 	CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error)
 	LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
+	SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
 	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)

@@ -75,15 +75,15 @@ func testCompressionRefusals(t *testing.T) {
 	create(t, old, "v", "")
 	mustStop(t, old)
 	s := start(t, old.cfg, Options{})
-	set := func(r *atollv1.SetRedundancyRequest) error {
+	set := func(r *atollv1.SetSettingsRequest) error {
 		r.Name = "v"
-		return errorOf(s.control.SetRedundancy(ctx, r))
+		return errorOf(s.control.SetSettings(ctx, r))
 	}
 	create := func(r *atollv1.CreateVolumeRequest) error {
 		r.Name, r.Compress = "new", true
 		return errorOf(s.control.CreateVolume(ctx, r))
 	}
-	want(t, set(&atollv1.SetRedundancyRequest{Compress: new(true)}), atoll.ErrUnsupported)
+	want(t, set(&atollv1.SetSettingsRequest{Compress: new(true)}), atoll.ErrUnsupported)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs"}), atoll.ErrUnsupported)
 	eventually(t, "the upgrade is finalized", func() bool {
 		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
@@ -91,14 +91,17 @@ func testCompressionRefusals(t *testing.T) {
 	hour := durationpb.New(time.Hour)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "db"}), atoll.ErrInvalid)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs", Replicas: 1}), atoll.ErrInvalid)
-	want(t, set(&atollv1.SetRedundancyRequest{ColdAfter: hour}), atoll.ErrInvalid)
-	noError(t, set(&atollv1.SetRedundancyRequest{Compress: new(true), ColdAfter: hour}))
-	want(t, set(&atollv1.SetRedundancyRequest{Redundancy: "replicas=1"}), atoll.ErrInvalid)
-	noError(t, set(&atollv1.SetRedundancyRequest{Redundancy: "replicas=2"}))
+	want(t, set(&atollv1.SetSettingsRequest{ColdAfter: hour}), atoll.ErrInvalid)
+	fromLaterRelease := &atollv1.SetSettingsRequest{Compress: new(true)}
+	fromLaterRelease.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1}) // Field 127 has the value 1.
+	want(t, set(fromLaterRelease), atoll.ErrUnsupported)
+	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(true), ColdAfter: hour}))
+	want(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=1"}), atoll.ErrInvalid)
+	noError(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=2"}))
 	if v, err := s.control.Volume(ctx, "v", false); err != nil || !v.Compress || v.ColdAfter.AsDuration() != time.Hour {
 		t.Errorf("another redundancy has changed the setting: %v, %v", v, err)
 	}
-	noError(t, set(&atollv1.SetRedundancyRequest{Compress: new(false)}))
+	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(false)}))
 	if v, err := s.control.Volume(ctx, "v", false); err != nil || v.Compress || v.ColdAfter != nil || v.Compression != nil {
 		t.Errorf("after turning it off: %v, %v", v, err)
 	}

@@ -112,6 +112,7 @@ func testLockOutlastsAnAdministrator(t *testing.T) {
 	wantLocked(t, errorOf(c.Versions.UpdateVersion(ctx, lockRequest("v@gold", time.Minute))))
 	wantLocked(t, errorOf(c.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: "v@gold", Protected: new(false)})))
 	wantLocked(t, errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=1"})))
+	wantLocked(t, errorOf(c.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "v", Redundancy: "replicas=1"})))
 	for _, dryRun := range []bool{true, false} {
 		wantLocked(t, errorOf(c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "v@gold", DryRun: dryRun})))
 		wantLocked(t, errorOf(c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "v", All: true, DryRun: dryRun})))

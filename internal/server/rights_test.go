@@ -64,6 +64,7 @@ func testRights(t *testing.T) {
 		{true, true, &atollv1.GetVolumeRequest{Name: "none"}}, // the call says what is missing
 		{true, false, &atollv1.ResizeVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.SetRedundancyRequest{Name: "disk"}},
+		{true, false, &atollv1.SetSettingsRequest{Name: "disk"}},
 		{true, false, &atollv1.DeleteVolumeRequest{Name: "hers/disk"}},
 		{true, false, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true}},
 		{true, false, &atollv1.CheckVolumeRequest{Name: "disk"}},

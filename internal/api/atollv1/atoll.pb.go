@@ -7459,7 +7459,6 @@ type SetRedundancyRequest struct {
 	MinReplicas   *int32               `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
 	Cache         *string              `protobuf:"bytes,7,opt,name=cache,proto3,oneof" json:"cache,omitempty"` // changes only between writeback and volatile, for new connections
 	Exclusive     *bool                `protobuf:"varint,8,opt,name=exclusive,proto3,oneof" json:"exclusive,omitempty"`
-	Compress      *bool                `protobuf:"varint,20,opt,name=compress,proto3,oneof" json:"compress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7550,7 +7549,109 @@ func (x *SetRedundancyRequest) GetExclusive() bool {
 	return false
 }
 
-func (x *SetRedundancyRequest) GetCompress() bool {
+// The fields are as in Volume, and an absent one stays as it is. Those of SetRedundancyRequest keep their numbers.
+type SetSettingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Redundancy    string                 `protobuf:"bytes,2,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
+	DiskClass     *string                `protobuf:"bytes,3,opt,name=disk_class,json=diskClass,proto3,oneof" json:"disk_class,omitempty"`
+	ColdClass     *string                `protobuf:"bytes,4,opt,name=cold_class,json=coldClass,proto3,oneof" json:"cold_class,omitempty"`
+	ColdAfter     *durationpb.Duration   `protobuf:"bytes,5,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
+	MinReplicas   *int32                 `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
+	Cache         *string                `protobuf:"bytes,7,opt,name=cache,proto3,oneof" json:"cache,omitempty"` // changes only between writeback and volatile, for new connections
+	Exclusive     *bool                  `protobuf:"varint,8,opt,name=exclusive,proto3,oneof" json:"exclusive,omitempty"`
+	Compress      *bool                  `protobuf:"varint,9,opt,name=compress,proto3,oneof" json:"compress,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetSettingsRequest) Reset() {
+	*x = SetSettingsRequest{}
+	mi := &file_atoll_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetSettingsRequest) ProtoMessage() {}
+
+func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetSettingsRequest.ProtoReflect.Descriptor instead.
+func (*SetSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{111}
+}
+
+func (x *SetSettingsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetSettingsRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+func (x *SetSettingsRequest) GetDiskClass() string {
+	if x != nil && x.DiskClass != nil {
+		return *x.DiskClass
+	}
+	return ""
+}
+
+func (x *SetSettingsRequest) GetColdClass() string {
+	if x != nil && x.ColdClass != nil {
+		return *x.ColdClass
+	}
+	return ""
+}
+
+func (x *SetSettingsRequest) GetColdAfter() *durationpb.Duration {
+	if x != nil {
+		return x.ColdAfter
+	}
+	return nil
+}
+
+func (x *SetSettingsRequest) GetMinReplicas() int32 {
+	if x != nil && x.MinReplicas != nil {
+		return *x.MinReplicas
+	}
+	return 0
+}
+
+func (x *SetSettingsRequest) GetCache() string {
+	if x != nil && x.Cache != nil {
+		return *x.Cache
+	}
+	return ""
+}
+
+func (x *SetSettingsRequest) GetExclusive() bool {
+	if x != nil && x.Exclusive != nil {
+		return *x.Exclusive
+	}
+	return false
+}
+
+func (x *SetSettingsRequest) GetCompress() bool {
 	if x != nil && x.Compress != nil {
 		return *x.Compress
 	}
@@ -7566,7 +7667,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7679,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7692,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -7611,7 +7712,7 @@ type SalvageVolumeRequest struct {
 
 func (x *SalvageVolumeRequest) Reset() {
 	*x = SalvageVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7623,7 +7724,7 @@ func (x *SalvageVolumeRequest) String() string {
 func (*SalvageVolumeRequest) ProtoMessage() {}
 
 func (x *SalvageVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7636,7 +7737,7 @@ func (x *SalvageVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageVolumeRequest.ProtoReflect.Descriptor instead.
 func (*SalvageVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SalvageVolumeRequest) GetName() string {
@@ -7663,7 +7764,7 @@ type SalvageVolumeResponse struct {
 
 func (x *SalvageVolumeResponse) Reset() {
 	*x = SalvageVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7776,7 @@ func (x *SalvageVolumeResponse) String() string {
 func (*SalvageVolumeResponse) ProtoMessage() {}
 
 func (x *SalvageVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7789,7 @@ func (x *SalvageVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageVolumeResponse.ProtoReflect.Descriptor instead.
 func (*SalvageVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SalvageVolumeResponse) GetLosses() []string {
@@ -7716,7 +7817,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7728,7 +7829,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7741,7 +7842,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -7776,7 +7877,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7788,7 +7889,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7801,7 +7902,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -7834,7 +7935,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7846,7 +7947,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7859,7 +7960,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -7878,7 +7979,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7890,7 +7991,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +8004,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -7923,7 +8024,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7935,7 +8036,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7948,7 +8049,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -7975,7 +8076,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7987,7 +8088,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8000,7 +8101,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -8028,7 +8129,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8040,7 +8141,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8053,7 +8154,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -8089,7 +8190,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8202,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8215,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -8156,7 +8257,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8168,7 +8269,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8282,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -8216,7 +8317,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8329,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8342,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -8280,7 +8381,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8393,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8406,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -8386,7 +8487,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8398,7 +8499,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8411,7 +8512,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -8574,7 +8675,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8687,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8700,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -8646,7 +8747,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8759,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8772,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -8693,7 +8794,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8705,7 +8806,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8718,7 +8819,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -8750,7 +8851,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8762,7 +8863,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +8876,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 type SettleGroupRequest struct {
@@ -8788,7 +8889,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8800,7 +8901,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8813,7 +8914,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -8843,7 +8944,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8855,7 +8956,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8868,7 +8969,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -8919,7 +9020,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8931,7 +9032,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8944,7 +9045,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -8998,7 +9099,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9010,7 +9111,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9023,7 +9124,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -9080,7 +9181,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9092,7 +9193,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9105,7 +9206,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -9147,7 +9248,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9260,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9273,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -9205,7 +9306,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9318,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9230,7 +9331,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -9250,7 +9351,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9262,7 +9363,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9275,7 +9376,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -9304,7 +9405,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9316,7 +9417,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9329,7 +9430,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -9374,7 +9475,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9386,7 +9487,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +9500,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -9453,7 +9554,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9566,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9579,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -9498,7 +9599,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9510,7 +9611,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9523,7 +9624,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -9549,7 +9650,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9561,7 +9662,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9574,7 +9675,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -9597,7 +9698,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9609,7 +9710,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9622,7 +9723,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Child) GetName() string {
@@ -9674,7 +9775,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9686,7 +9787,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9699,7 +9800,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -9756,7 +9857,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9768,7 +9869,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9781,7 +9882,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -9823,7 +9924,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9835,7 +9936,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9848,7 +9949,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -9883,7 +9984,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9895,7 +9996,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9908,7 +10009,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -9945,7 +10046,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9957,7 +10058,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9970,7 +10071,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -10012,7 +10113,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10024,7 +10125,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10037,7 +10138,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -10074,7 +10175,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10086,7 +10187,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10099,7 +10200,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -10148,7 +10249,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10160,7 +10261,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10173,7 +10274,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -10211,7 +10312,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10223,7 +10324,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10236,7 +10337,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -10291,7 +10392,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10404,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10417,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -10341,7 +10442,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10454,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10467,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 type KeepImportRequest struct {
@@ -10379,7 +10480,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10391,7 +10492,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10404,7 +10505,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -10429,7 +10530,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10441,7 +10542,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10454,7 +10555,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 type Entry struct {
@@ -10483,7 +10584,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10495,7 +10596,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10508,7 +10609,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Entry) GetPath() string {
@@ -10641,7 +10742,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10653,7 +10754,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10666,7 +10767,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -10699,7 +10800,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10711,7 +10812,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10724,7 +10825,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -10742,7 +10843,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10754,7 +10855,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10767,7 +10868,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 type ListDirectoryRequest struct {
@@ -10782,7 +10883,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10794,7 +10895,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10807,7 +10908,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -10848,7 +10949,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10860,7 +10961,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10873,7 +10974,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -10900,7 +11001,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10912,7 +11013,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10925,7 +11026,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -10954,7 +11055,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10966,7 +11067,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10979,7 +11080,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -11024,7 +11125,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11036,7 +11137,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11049,7 +11150,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *Grant) GetPath() string {
@@ -11105,7 +11206,7 @@ type SetGrantRequest struct {
 
 func (x *SetGrantRequest) Reset() {
 	*x = SetGrantRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11117,7 +11218,7 @@ func (x *SetGrantRequest) String() string {
 func (*SetGrantRequest) ProtoMessage() {}
 
 func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11130,7 +11231,7 @@ func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGrantRequest.ProtoReflect.Descriptor instead.
 func (*SetGrantRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *SetGrantRequest) GetPath() string {
@@ -11163,7 +11264,7 @@ type ListGrantsRequest struct {
 
 func (x *ListGrantsRequest) Reset() {
 	*x = ListGrantsRequest{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11175,7 +11276,7 @@ func (x *ListGrantsRequest) String() string {
 func (*ListGrantsRequest) ProtoMessage() {}
 
 func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11188,7 +11289,7 @@ func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsRequest.ProtoReflect.Descriptor instead.
 func (*ListGrantsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *ListGrantsRequest) GetPath() string {
@@ -11207,7 +11308,7 @@ type ListGrantsResponse struct {
 
 func (x *ListGrantsResponse) Reset() {
 	*x = ListGrantsResponse{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11219,7 +11320,7 @@ func (x *ListGrantsResponse) String() string {
 func (*ListGrantsResponse) ProtoMessage() {}
 
 func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11232,7 +11333,7 @@ func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsResponse.ProtoReflect.Descriptor instead.
 func (*ListGrantsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *ListGrantsResponse) GetGrants() []*Grant {
@@ -11252,7 +11353,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11264,7 +11365,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11277,7 +11378,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -11304,7 +11405,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11316,7 +11417,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11329,7 +11430,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -11361,7 +11462,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11373,7 +11474,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11386,7 +11487,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -11442,7 +11543,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11454,7 +11555,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11467,7 +11568,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -11502,7 +11603,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11514,7 +11615,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11527,7 +11628,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -11561,7 +11662,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11573,7 +11674,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11586,7 +11687,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -11613,7 +11714,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11625,7 +11726,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11638,7 +11739,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -11676,7 +11777,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11688,7 +11789,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11701,7 +11802,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -11806,7 +11907,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11818,7 +11919,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11831,7 +11932,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -11865,7 +11966,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11877,7 +11978,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11890,7 +11991,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -11917,7 +12018,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11929,7 +12030,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11942,7 +12043,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -11971,7 +12072,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11983,7 +12084,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11996,7 +12097,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -12038,7 +12139,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12050,7 +12151,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12063,7 +12164,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -12098,7 +12199,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12110,7 +12211,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12123,7 +12224,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -12165,7 +12266,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12177,7 +12278,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12190,7 +12291,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *User) GetName() string {
@@ -12274,7 +12375,7 @@ type SignOnAccount struct {
 
 func (x *SignOnAccount) Reset() {
 	*x = SignOnAccount{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12286,7 +12387,7 @@ func (x *SignOnAccount) String() string {
 func (*SignOnAccount) ProtoMessage() {}
 
 func (x *SignOnAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12299,7 +12400,7 @@ func (x *SignOnAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOnAccount.ProtoReflect.Descriptor instead.
 func (*SignOnAccount) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *SignOnAccount) GetIssuer() string {
@@ -12346,7 +12447,7 @@ type IdentityProvider struct {
 
 func (x *IdentityProvider) Reset() {
 	*x = IdentityProvider{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12358,7 +12459,7 @@ func (x *IdentityProvider) String() string {
 func (*IdentityProvider) ProtoMessage() {}
 
 func (x *IdentityProvider) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12371,7 +12472,7 @@ func (x *IdentityProvider) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityProvider.ProtoReflect.Descriptor instead.
 func (*IdentityProvider) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *IdentityProvider) GetIssuer() string {
@@ -12487,7 +12588,7 @@ type GetIdentityProviderRequest struct {
 
 func (x *GetIdentityProviderRequest) Reset() {
 	*x = GetIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12499,7 +12600,7 @@ func (x *GetIdentityProviderRequest) String() string {
 func (*GetIdentityProviderRequest) ProtoMessage() {}
 
 func (x *GetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12512,7 +12613,7 @@ func (x *GetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*GetIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 type SetIdentityProviderRequest struct {
@@ -12525,7 +12626,7 @@ type SetIdentityProviderRequest struct {
 
 func (x *SetIdentityProviderRequest) Reset() {
 	*x = SetIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12537,7 +12638,7 @@ func (x *SetIdentityProviderRequest) String() string {
 func (*SetIdentityProviderRequest) ProtoMessage() {}
 
 func (x *SetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12550,7 +12651,7 @@ func (x *SetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*SetIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *SetIdentityProviderRequest) GetProvider() *IdentityProvider {
@@ -12575,7 +12676,7 @@ type RemoveIdentityProviderRequest struct {
 
 func (x *RemoveIdentityProviderRequest) Reset() {
 	*x = RemoveIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12587,7 +12688,7 @@ func (x *RemoveIdentityProviderRequest) String() string {
 func (*RemoveIdentityProviderRequest) ProtoMessage() {}
 
 func (x *RemoveIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12600,7 +12701,7 @@ func (x *RemoveIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*RemoveIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 type RemoveIdentityProviderResponse struct {
@@ -12611,7 +12712,7 @@ type RemoveIdentityProviderResponse struct {
 
 func (x *RemoveIdentityProviderResponse) Reset() {
 	*x = RemoveIdentityProviderResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12623,7 +12724,7 @@ func (x *RemoveIdentityProviderResponse) String() string {
 func (*RemoveIdentityProviderResponse) ProtoMessage() {}
 
 func (x *RemoveIdentityProviderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12636,7 +12737,7 @@ func (x *RemoveIdentityProviderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdentityProviderResponse.ProtoReflect.Descriptor instead.
 func (*RemoveIdentityProviderResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 type EndLoginsRequest struct {
@@ -12650,7 +12751,7 @@ type EndLoginsRequest struct {
 
 func (x *EndLoginsRequest) Reset() {
 	*x = EndLoginsRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12662,7 +12763,7 @@ func (x *EndLoginsRequest) String() string {
 func (*EndLoginsRequest) ProtoMessage() {}
 
 func (x *EndLoginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12675,7 +12776,7 @@ func (x *EndLoginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLoginsRequest.ProtoReflect.Descriptor instead.
 func (*EndLoginsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *EndLoginsRequest) GetUser() string {
@@ -12700,7 +12801,7 @@ type EndLoginsResponse struct {
 
 func (x *EndLoginsResponse) Reset() {
 	*x = EndLoginsResponse{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12712,7 +12813,7 @@ func (x *EndLoginsResponse) String() string {
 func (*EndLoginsResponse) ProtoMessage() {}
 
 func (x *EndLoginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12725,7 +12826,7 @@ func (x *EndLoginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLoginsResponse.ProtoReflect.Descriptor instead.
 func (*EndLoginsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 type CreateUserRequest struct {
@@ -12742,7 +12843,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12754,7 +12855,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12767,7 +12868,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -12820,7 +12921,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12832,7 +12933,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12845,7 +12946,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 type ListUsersResponse struct {
@@ -12857,7 +12958,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12869,7 +12970,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12882,7 +12983,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -12904,7 +13005,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12916,7 +13017,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12929,7 +13030,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -12970,7 +13071,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12982,7 +13083,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12995,7 +13096,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -13022,7 +13123,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13034,7 +13135,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13047,7 +13148,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -13076,7 +13177,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13088,7 +13189,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13101,7 +13202,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -13141,7 +13242,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13153,7 +13254,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13166,7 +13267,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -13184,7 +13285,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13196,7 +13297,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13209,7 +13310,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 type Task struct {
@@ -13232,7 +13333,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13244,7 +13345,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13257,7 +13358,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Task) GetId() string {
@@ -13353,7 +13454,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13365,7 +13466,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13378,7 +13479,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -13397,7 +13498,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13409,7 +13510,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13422,7 +13523,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -13441,7 +13542,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13453,7 +13554,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13466,7 +13567,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -13485,7 +13586,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13497,7 +13598,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13510,7 +13611,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -13546,7 +13647,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13558,7 +13659,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13571,7 +13672,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Remote) GetName() string {
@@ -13724,7 +13825,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13736,7 +13837,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13749,7 +13850,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -13870,7 +13971,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13882,7 +13983,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13895,7 +13996,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -13955,7 +14056,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13967,7 +14068,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13980,7 +14081,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Copy) GetId() string {
@@ -14140,7 +14241,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14152,7 +14253,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14165,7 +14266,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -14237,7 +14338,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14249,7 +14350,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14262,7 +14363,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -14317,7 +14418,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14329,7 +14430,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14342,7 +14443,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -14411,7 +14512,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14423,7 +14524,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14436,7 +14537,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -14463,7 +14564,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14475,7 +14576,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14488,7 +14589,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -14513,7 +14614,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14525,7 +14626,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14538,7 +14639,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 type ListRemotesRequest struct {
@@ -14549,7 +14650,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14561,7 +14662,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14574,7 +14675,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 type ListRemotesResponse struct {
@@ -14588,7 +14689,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14600,7 +14701,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14613,7 +14714,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -14647,7 +14748,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14659,7 +14760,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14672,7 +14773,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -14699,7 +14800,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14711,7 +14812,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14724,7 +14825,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -14749,7 +14850,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14761,7 +14862,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14774,7 +14875,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 type CopyToRemoteRequest struct {
@@ -14788,7 +14889,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14800,7 +14901,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14813,7 +14914,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -14850,7 +14951,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14862,7 +14963,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14875,7 +14976,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -14938,7 +15039,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14950,7 +15051,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14963,7 +15064,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -15089,7 +15190,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15101,7 +15202,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15114,7 +15215,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -15149,7 +15250,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15161,7 +15262,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15174,7 +15275,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -15257,7 +15358,7 @@ type ListExpiringCopiesRequest struct {
 
 func (x *ListExpiringCopiesRequest) Reset() {
 	*x = ListExpiringCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15269,7 +15370,7 @@ func (x *ListExpiringCopiesRequest) String() string {
 func (*ListExpiringCopiesRequest) ProtoMessage() {}
 
 func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15282,7 +15383,7 @@ func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
@@ -15309,7 +15410,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15321,7 +15422,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15334,7 +15435,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -15362,7 +15463,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15374,7 +15475,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15387,7 +15488,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -15420,7 +15521,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15432,7 +15533,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15445,7 +15546,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -15463,7 +15564,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15475,7 +15576,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15488,7 +15589,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 type ListRemoteRulesRequest struct {
@@ -15499,7 +15600,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15511,7 +15612,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15524,7 +15625,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 type ListRemoteRulesResponse struct {
@@ -15537,7 +15638,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15549,7 +15650,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15562,7 +15663,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -15589,7 +15690,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15601,7 +15702,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15614,7 +15715,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -15642,7 +15743,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15654,7 +15755,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15667,7 +15768,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -15705,7 +15806,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15717,7 +15818,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15730,7 +15831,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -15781,7 +15882,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15793,7 +15894,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15806,7 +15907,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -15859,7 +15960,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15871,7 +15972,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15884,7 +15985,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -15939,7 +16040,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15951,7 +16052,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15964,7 +16065,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -15993,7 +16094,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16005,7 +16106,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16018,7 +16119,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -16070,7 +16171,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16082,7 +16183,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16095,7 +16196,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -16202,7 +16303,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16214,7 +16315,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16227,7 +16328,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -16281,7 +16382,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16293,7 +16394,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16306,7 +16407,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *MountRequest) GetName() string {
@@ -16364,7 +16465,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16376,7 +16477,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16389,7 +16490,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *MountInfo) GetName() string {
@@ -16437,7 +16538,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16449,7 +16550,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16462,7 +16563,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -16487,7 +16588,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16499,7 +16600,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16512,7 +16613,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 type ListMountsRequest struct {
@@ -16523,7 +16624,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16535,7 +16636,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16548,7 +16649,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 type ListMountsResponse struct {
@@ -16560,7 +16661,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16572,7 +16673,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16585,7 +16686,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -16604,7 +16705,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16616,7 +16717,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16629,7 +16730,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -16651,7 +16752,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16663,7 +16764,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16676,7 +16777,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -16727,7 +16828,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16739,7 +16840,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16752,7 +16853,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -16849,7 +16950,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16861,7 +16962,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16874,7 +16975,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -16900,7 +17001,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16912,7 +17013,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16925,7 +17026,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -16944,7 +17045,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16956,7 +17057,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16969,7 +17070,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -16987,7 +17088,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16999,7 +17100,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17012,7 +17113,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -17033,7 +17134,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17045,7 +17146,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17058,7 +17159,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -17134,7 +17235,7 @@ type GetPermissionsRequest struct {
 
 func (x *GetPermissionsRequest) Reset() {
 	*x = GetPermissionsRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17146,7 +17247,7 @@ func (x *GetPermissionsRequest) String() string {
 func (*GetPermissionsRequest) ProtoMessage() {}
 
 func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17159,7 +17260,7 @@ func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPermissionsRequest.ProtoReflect.Descriptor instead.
 func (*GetPermissionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *GetPermissionsRequest) GetCalls() []string {
@@ -17187,7 +17288,7 @@ type GetPermissionsResponse struct {
 
 func (x *GetPermissionsResponse) Reset() {
 	*x = GetPermissionsResponse{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17199,7 +17300,7 @@ func (x *GetPermissionsResponse) String() string {
 func (*GetPermissionsResponse) ProtoMessage() {}
 
 func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17212,7 +17313,7 @@ func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPermissionsResponse.ProtoReflect.Descriptor instead.
 func (*GetPermissionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *GetPermissionsResponse) GetMedia() []*Permissions {
@@ -17252,7 +17353,7 @@ type Permissions struct {
 
 func (x *Permissions) Reset() {
 	*x = Permissions{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17264,7 +17365,7 @@ func (x *Permissions) String() string {
 func (*Permissions) ProtoMessage() {}
 
 func (x *Permissions) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17277,7 +17378,7 @@ func (x *Permissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permissions.ProtoReflect.Descriptor instead.
 func (*Permissions) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *Permissions) GetId() string {
@@ -17331,7 +17432,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17343,7 +17444,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17356,7 +17457,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -17382,7 +17483,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17394,7 +17495,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17407,7 +17508,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -17473,7 +17574,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17485,7 +17586,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17498,7 +17599,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -17594,7 +17695,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17606,7 +17707,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17619,7 +17720,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -17640,7 +17741,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17652,7 +17753,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17665,7 +17766,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -17705,7 +17806,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17717,7 +17818,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17730,7 +17831,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *Client) GetProtocol() string {
@@ -17814,7 +17915,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17826,7 +17927,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17839,7 +17940,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *Mirror) GetName() string {
@@ -17976,7 +18077,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17988,7 +18089,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18001,7 +18102,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -18062,7 +18163,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18074,7 +18175,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18087,7 +18188,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -18106,7 +18207,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18118,7 +18219,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18131,7 +18232,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -18151,7 +18252,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18163,7 +18264,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18176,7 +18277,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -18204,7 +18305,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18216,7 +18317,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18229,7 +18330,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -18263,7 +18364,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18275,7 +18376,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18288,7 +18389,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -18314,7 +18415,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18326,7 +18427,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18339,7 +18440,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -18358,7 +18459,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18370,7 +18471,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18383,7 +18484,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -18403,7 +18504,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18415,7 +18516,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18428,7 +18529,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -18455,7 +18556,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18467,7 +18568,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18480,7 +18581,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -18506,7 +18607,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18518,7 +18619,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18531,7 +18632,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -18553,7 +18654,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18565,7 +18666,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18578,7 +18679,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -18619,7 +18720,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18631,7 +18732,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18644,7 +18745,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -18676,7 +18777,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18688,7 +18789,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18701,7 +18802,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -18767,7 +18868,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18779,7 +18880,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18792,7 +18893,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -18845,7 +18946,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18857,7 +18958,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18870,7 +18971,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{281}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -18936,7 +19037,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18948,7 +19049,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18961,7 +19062,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{282}
+	return file_atoll_proto_rawDescGZIP(), []int{283}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -19018,7 +19119,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19030,7 +19131,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19043,7 +19144,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{283}
+	return file_atoll_proto_rawDescGZIP(), []int{284}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -19082,7 +19183,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19094,7 +19195,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19107,7 +19208,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{284}
+	return file_atoll_proto_rawDescGZIP(), []int{285}
 }
 
 type GetMirrorPagesRequest struct {
@@ -19124,7 +19225,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19136,7 +19237,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19149,7 +19250,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{285}
+	return file_atoll_proto_rawDescGZIP(), []int{286}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -19207,7 +19308,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19219,7 +19320,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19232,7 +19333,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{286}
+	return file_atoll_proto_rawDescGZIP(), []int{287}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -19277,7 +19378,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19289,7 +19390,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19302,7 +19403,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{287}
+	return file_atoll_proto_rawDescGZIP(), []int{288}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -19356,7 +19457,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19368,7 +19469,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19381,7 +19482,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{288}
+	return file_atoll_proto_rawDescGZIP(), []int{289}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -19402,7 +19503,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19414,7 +19515,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19427,7 +19528,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{289}
+	return file_atoll_proto_rawDescGZIP(), []int{290}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -19465,7 +19566,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19477,7 +19578,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19490,7 +19591,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{290}
+	return file_atoll_proto_rawDescGZIP(), []int{291}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -19548,7 +19649,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19560,7 +19661,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19573,7 +19674,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{291}
+	return file_atoll_proto_rawDescGZIP(), []int{292}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -19610,7 +19711,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[292]
+	mi := &file_atoll_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19622,7 +19723,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[292]
+	mi := &file_atoll_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19635,7 +19736,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{292}
+	return file_atoll_proto_rawDescGZIP(), []int{293}
 }
 
 func (x *Key) GetKey() []byte {
@@ -19686,7 +19787,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[293]
+	mi := &file_atoll_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19698,7 +19799,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[293]
+	mi := &file_atoll_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19711,7 +19812,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{293}
+	return file_atoll_proto_rawDescGZIP(), []int{294}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -19761,7 +19862,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[294]
+	mi := &file_atoll_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19773,7 +19874,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[294]
+	mi := &file_atoll_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19786,7 +19887,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{294}
+	return file_atoll_proto_rawDescGZIP(), []int{295}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -19833,7 +19934,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[295]
+	mi := &file_atoll_proto_msgTypes[296]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19845,7 +19946,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[295]
+	mi := &file_atoll_proto_msgTypes[296]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19858,7 +19959,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{295}
+	return file_atoll_proto_rawDescGZIP(), []int{296}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -19921,7 +20022,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[296]
+	mi := &file_atoll_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19933,7 +20034,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[296]
+	mi := &file_atoll_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19946,7 +20047,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{296}
+	return file_atoll_proto_rawDescGZIP(), []int{297}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -19979,7 +20080,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[297]
+	mi := &file_atoll_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19991,7 +20092,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[297]
+	mi := &file_atoll_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20004,7 +20105,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{297}
+	return file_atoll_proto_rawDescGZIP(), []int{298}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -20022,7 +20123,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[298]
+	mi := &file_atoll_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20034,7 +20135,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[298]
+	mi := &file_atoll_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20047,7 +20148,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{298}
+	return file_atoll_proto_rawDescGZIP(), []int{299}
 }
 
 type AddNodeResponse struct {
@@ -20060,7 +20161,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[299]
+	mi := &file_atoll_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20072,7 +20173,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[299]
+	mi := &file_atoll_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20085,7 +20186,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{299}
+	return file_atoll_proto_rawDescGZIP(), []int{300}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -20117,7 +20218,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[300]
+	mi := &file_atoll_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20129,7 +20230,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[300]
+	mi := &file_atoll_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20142,7 +20243,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{300}
+	return file_atoll_proto_rawDescGZIP(), []int{301}
 }
 
 func (x *AccessKey) GetId() string {
@@ -20211,7 +20312,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[301]
+	mi := &file_atoll_proto_msgTypes[302]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20223,7 +20324,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[301]
+	mi := &file_atoll_proto_msgTypes[302]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20236,7 +20337,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{301}
+	return file_atoll_proto_rawDescGZIP(), []int{302}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -20298,7 +20399,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[302]
+	mi := &file_atoll_proto_msgTypes[303]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20310,7 +20411,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[302]
+	mi := &file_atoll_proto_msgTypes[303]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20323,7 +20424,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{302}
+	return file_atoll_proto_rawDescGZIP(), []int{303}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -20348,7 +20449,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[303]
+	mi := &file_atoll_proto_msgTypes[304]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20360,7 +20461,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[303]
+	mi := &file_atoll_proto_msgTypes[304]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20373,7 +20474,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{303}
+	return file_atoll_proto_rawDescGZIP(), []int{304}
 }
 
 type ListAccessKeysResponse struct {
@@ -20385,7 +20486,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[304]
+	mi := &file_atoll_proto_msgTypes[305]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20397,7 +20498,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[304]
+	mi := &file_atoll_proto_msgTypes[305]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20410,7 +20511,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{304}
+	return file_atoll_proto_rawDescGZIP(), []int{305}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -20429,7 +20530,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[305]
+	mi := &file_atoll_proto_msgTypes[306]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20441,7 +20542,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[305]
+	mi := &file_atoll_proto_msgTypes[306]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20454,7 +20555,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{305}
+	return file_atoll_proto_rawDescGZIP(), []int{306}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -20473,7 +20574,7 @@ type GetBucketRulesRequest struct {
 
 func (x *GetBucketRulesRequest) Reset() {
 	*x = GetBucketRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[306]
+	mi := &file_atoll_proto_msgTypes[307]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20485,7 +20586,7 @@ func (x *GetBucketRulesRequest) String() string {
 func (*GetBucketRulesRequest) ProtoMessage() {}
 
 func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[306]
+	mi := &file_atoll_proto_msgTypes[307]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20498,7 +20599,7 @@ func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBucketRulesRequest.ProtoReflect.Descriptor instead.
 func (*GetBucketRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{306}
+	return file_atoll_proto_rawDescGZIP(), []int{307}
 }
 
 func (x *GetBucketRulesRequest) GetName() string {
@@ -20523,7 +20624,7 @@ type BucketRules struct {
 
 func (x *BucketRules) Reset() {
 	*x = BucketRules{}
-	mi := &file_atoll_proto_msgTypes[307]
+	mi := &file_atoll_proto_msgTypes[308]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20535,7 +20636,7 @@ func (x *BucketRules) String() string {
 func (*BucketRules) ProtoMessage() {}
 
 func (x *BucketRules) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[307]
+	mi := &file_atoll_proto_msgTypes[308]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20548,7 +20649,7 @@ func (x *BucketRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRules.ProtoReflect.Descriptor instead.
 func (*BucketRules) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{307}
+	return file_atoll_proto_rawDescGZIP(), []int{308}
 }
 
 func (x *BucketRules) GetPolicy() *BucketDocument {
@@ -20611,7 +20712,7 @@ type BucketDocument struct {
 
 func (x *BucketDocument) Reset() {
 	*x = BucketDocument{}
-	mi := &file_atoll_proto_msgTypes[308]
+	mi := &file_atoll_proto_msgTypes[309]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20623,7 +20724,7 @@ func (x *BucketDocument) String() string {
 func (*BucketDocument) ProtoMessage() {}
 
 func (x *BucketDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[308]
+	mi := &file_atoll_proto_msgTypes[309]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20636,7 +20737,7 @@ func (x *BucketDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDocument.ProtoReflect.Descriptor instead.
 func (*BucketDocument) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{308}
+	return file_atoll_proto_rawDescGZIP(), []int{309}
 }
 
 func (x *BucketDocument) GetText() string {
@@ -20665,7 +20766,7 @@ type PublicAccess struct {
 
 func (x *PublicAccess) Reset() {
 	*x = PublicAccess{}
-	mi := &file_atoll_proto_msgTypes[309]
+	mi := &file_atoll_proto_msgTypes[310]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20677,7 +20778,7 @@ func (x *PublicAccess) String() string {
 func (*PublicAccess) ProtoMessage() {}
 
 func (x *PublicAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[309]
+	mi := &file_atoll_proto_msgTypes[310]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20690,7 +20791,7 @@ func (x *PublicAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublicAccess.ProtoReflect.Descriptor instead.
 func (*PublicAccess) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{309}
+	return file_atoll_proto_rawDescGZIP(), []int{310}
 }
 
 func (x *PublicAccess) GetPrefix() string {
@@ -20733,7 +20834,7 @@ type SetBucketRulesRequest struct {
 
 func (x *SetBucketRulesRequest) Reset() {
 	*x = SetBucketRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[310]
+	mi := &file_atoll_proto_msgTypes[311]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20745,7 +20846,7 @@ func (x *SetBucketRulesRequest) String() string {
 func (*SetBucketRulesRequest) ProtoMessage() {}
 
 func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[310]
+	mi := &file_atoll_proto_msgTypes[311]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20758,7 +20859,7 @@ func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketRulesRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{310}
+	return file_atoll_proto_rawDescGZIP(), []int{311}
 }
 
 func (x *SetBucketRulesRequest) GetName() string {
@@ -20797,7 +20898,7 @@ type SetBucketRulesResponse struct {
 
 func (x *SetBucketRulesResponse) Reset() {
 	*x = SetBucketRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[311]
+	mi := &file_atoll_proto_msgTypes[312]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20809,7 +20910,7 @@ func (x *SetBucketRulesResponse) String() string {
 func (*SetBucketRulesResponse) ProtoMessage() {}
 
 func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[311]
+	mi := &file_atoll_proto_msgTypes[312]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20822,7 +20923,7 @@ func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketRulesResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{311}
+	return file_atoll_proto_rawDescGZIP(), []int{312}
 }
 
 var File_atoll_proto protoreflect.FileDescriptor
@@ -21469,7 +21570,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\bcompress\x18\x1e \x01(\bR\bcompress\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x02\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -21483,8 +21584,28 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
 	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01\x12\x19\n" +
 	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01\x12!\n" +
+	"\texclusive\x18\b \x01(\bH\x04R\texclusive\x88\x01\x01B\r\n" +
+	"\v_disk_classB\r\n" +
+	"\v_cold_classB\x0f\n" +
+	"\r_min_replicasB\b\n" +
+	"\x06_cacheB\f\n" +
+	"\n" +
+	"_exclusive\"\xa5\x03\n" +
+	"\x12SetSettingsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x02 \x01(\tR\n" +
+	"redundancy\x12\"\n" +
+	"\n" +
+	"disk_class\x18\x03 \x01(\tH\x00R\tdiskClass\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"cold_class\x18\x04 \x01(\tH\x01R\tcoldClass\x88\x01\x01\x128\n" +
+	"\n" +
+	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
+	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01\x12\x19\n" +
+	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01\x12!\n" +
 	"\texclusive\x18\b \x01(\bH\x04R\texclusive\x88\x01\x01\x12\x1f\n" +
-	"\bcompress\x18\x14 \x01(\bH\x05R\bcompress\x88\x01\x01B\r\n" +
+	"\bcompress\x18\t \x01(\bH\x05R\bcompress\x88\x01\x01B\r\n" +
 	"\v_disk_classB\r\n" +
 	"\v_cold_classB\x0f\n" +
 	"\r_min_replicasB\b\n" +
@@ -22614,7 +22735,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xba\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xf9\n" +
 	"\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
@@ -22624,7 +22745,8 @@ const file_atoll_proto_rawDesc = "" +
 	"CountMedia\x12\x1b.atoll.v1.CountMediaRequest\x1a\x1c.atoll.v1.CountMediaResponse\x12?\n" +
 	"\fResizeVolume\x12\x1d.atoll.v1.ResizeVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
-	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
+	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12=\n" +
+	"\vSetSettings\x12\x1c.atoll.v1.SetSettingsRequest\x1a\x10.atoll.v1.Volume\x12A\n" +
 	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12b\n" +
 	"\x13EstimateCompression\x12$.atoll.v1.EstimateCompressionRequest\x1a%.atoll.v1.EstimateCompressionResponse\x12A\n" +
 	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12P\n" +
@@ -22775,7 +22897,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 321)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 322)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -22888,739 +23010,743 @@ var file_atoll_proto_goTypes = []any{
 	(*WatchFreezeResponse)(nil),             // 108: atoll.v1.WatchFreezeResponse
 	(*CreateVolumeRequest)(nil),             // 109: atoll.v1.CreateVolumeRequest
 	(*SetRedundancyRequest)(nil),            // 110: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),            // 111: atoll.v1.RecoverVolumeRequest
-	(*SalvageVolumeRequest)(nil),            // 112: atoll.v1.SalvageVolumeRequest
-	(*SalvageVolumeResponse)(nil),           // 113: atoll.v1.SalvageVolumeResponse
-	(*MoveVolumeRequest)(nil),               // 114: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),              // 115: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),               // 116: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),              // 117: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),             // 118: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),                // 119: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),             // 120: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),             // 121: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),            // 122: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),              // 123: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),             // 124: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                         // 125: atoll.v1.Version
-	(*CreateVersionRequest)(nil),            // 126: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),           // 127: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),                // 128: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),               // 129: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),              // 130: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),             // 131: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),            // 132: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),            // 133: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),            // 134: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),           // 135: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),           // 136: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),           // 137: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),          // 138: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),             // 139: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),                  // 140: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),             // 141: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),            // 142: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                           // 143: atoll.v1.Child
-	(*DiffRequest)(nil),                     // 144: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),                    // 145: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                       // 146: atoll.v1.KeyChange
-	(*Extent)(nil),                          // 147: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),              // 148: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),             // 149: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),              // 150: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),             // 151: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),             // 152: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),              // 153: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),             // 154: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),               // 155: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),              // 156: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                           // 157: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),            // 158: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),          // 159: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),         // 160: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),            // 161: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),           // 162: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),                 // 163: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),                   // 164: atoll.v1.RenameRequest
-	(*Grant)(nil),                           // 165: atoll.v1.Grant
-	(*SetGrantRequest)(nil),                 // 166: atoll.v1.SetGrantRequest
-	(*ListGrantsRequest)(nil),               // 167: atoll.v1.ListGrantsRequest
-	(*ListGrantsResponse)(nil),              // 168: atoll.v1.ListGrantsResponse
-	(*ChangeOwnerRequest)(nil),              // 169: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),            // 170: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                          // 171: atoll.v1.Limits
-	(*Limit)(nil),                           // 172: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),                 // 173: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                           // 174: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),                // 175: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                      // 176: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),              // 177: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),                // 178: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),               // 179: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),             // 180: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),               // 181: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),              // 182: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                            // 183: atoll.v1.User
-	(*SignOnAccount)(nil),                   // 184: atoll.v1.SignOnAccount
-	(*IdentityProvider)(nil),                // 185: atoll.v1.IdentityProvider
-	(*GetIdentityProviderRequest)(nil),      // 186: atoll.v1.GetIdentityProviderRequest
-	(*SetIdentityProviderRequest)(nil),      // 187: atoll.v1.SetIdentityProviderRequest
-	(*RemoveIdentityProviderRequest)(nil),   // 188: atoll.v1.RemoveIdentityProviderRequest
-	(*RemoveIdentityProviderResponse)(nil),  // 189: atoll.v1.RemoveIdentityProviderResponse
-	(*EndLoginsRequest)(nil),                // 190: atoll.v1.EndLoginsRequest
-	(*EndLoginsResponse)(nil),               // 191: atoll.v1.EndLoginsResponse
-	(*CreateUserRequest)(nil),               // 192: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),                // 193: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 194: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),               // 195: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),             // 196: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),              // 197: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),             // 198: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),               // 199: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),              // 200: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                            // 201: atoll.v1.Task
-	(*ListTasksRequest)(nil),                // 202: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 203: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),                  // 204: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),               // 205: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                          // 206: atoll.v1.Remote
-	(*CopyState)(nil),                       // 207: atoll.v1.CopyState
-	(*RemoteSummary)(nil),                   // 208: atoll.v1.RemoteSummary
-	(*Copy)(nil),                            // 209: atoll.v1.Copy
-	(*RemoteWork)(nil),                      // 210: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),                     // 211: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),                 // 212: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),                // 213: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),              // 214: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),             // 215: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),              // 216: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),             // 217: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),            // 218: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),             // 219: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),            // 220: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),             // 221: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),        // 222: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                      // 223: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),                // 224: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),            // 225: atoll.v1.SetRemoteRuleRequest
-	(*ListExpiringCopiesRequest)(nil),       // 226: atoll.v1.ListExpiringCopiesRequest
-	(*SetRemoteRuleResponse)(nil),           // 227: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),         // 228: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),         // 229: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),        // 230: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),          // 231: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),         // 232: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),               // 233: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 234: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),                     // 235: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),           // 236: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),                     // 237: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                       // 238: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),             // 239: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),        // 240: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),              // 241: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),                    // 242: atoll.v1.MountRequest
-	(*MountInfo)(nil),                       // 243: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),                  // 244: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),                 // 245: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),               // 246: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),              // 247: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),               // 248: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),              // 249: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),                    // 250: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),               // 251: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),        // 252: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil),       // 253: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),              // 254: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),             // 255: atoll.v1.GetCapacityResponse
-	(*GetPermissionsRequest)(nil),           // 256: atoll.v1.GetPermissionsRequest
-	(*GetPermissionsResponse)(nil),          // 257: atoll.v1.GetPermissionsResponse
-	(*Permissions)(nil),                     // 258: atoll.v1.Permissions
-	(*GetMediumHealthRequest)(nil),          // 259: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 260: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 261: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 262: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 263: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 264: atoll.v1.Client
-	(*Mirror)(nil),                          // 265: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 266: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 267: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 268: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 269: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 270: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 271: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 272: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 273: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 274: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 275: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 276: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 277: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 278: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 279: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 280: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 281: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 282: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 283: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 284: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 285: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 286: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 287: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 288: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 289: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 290: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 291: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 292: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 293: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 294: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 295: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 296: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 297: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 298: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 299: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 300: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 301: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 302: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 303: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 304: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 305: atoll.v1.RevokeAccessKeyRequest
-	(*GetBucketRulesRequest)(nil),           // 306: atoll.v1.GetBucketRulesRequest
-	(*BucketRules)(nil),                     // 307: atoll.v1.BucketRules
-	(*BucketDocument)(nil),                  // 308: atoll.v1.BucketDocument
-	(*PublicAccess)(nil),                    // 309: atoll.v1.PublicAccess
-	(*SetBucketRulesRequest)(nil),           // 310: atoll.v1.SetBucketRulesRequest
-	(*SetBucketRulesResponse)(nil),          // 311: atoll.v1.SetBucketRulesResponse
-	nil,                                     // 312: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 313: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 314: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 315: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 316: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 317: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 318: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 319: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 320: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 321: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 322: google.protobuf.Timestamp
+	(*SetSettingsRequest)(nil),              // 111: atoll.v1.SetSettingsRequest
+	(*RecoverVolumeRequest)(nil),            // 112: atoll.v1.RecoverVolumeRequest
+	(*SalvageVolumeRequest)(nil),            // 113: atoll.v1.SalvageVolumeRequest
+	(*SalvageVolumeResponse)(nil),           // 114: atoll.v1.SalvageVolumeResponse
+	(*MoveVolumeRequest)(nil),               // 115: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),              // 116: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),               // 117: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),              // 118: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),             // 119: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),                // 120: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),             // 121: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),             // 122: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),            // 123: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),              // 124: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),             // 125: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                         // 126: atoll.v1.Version
+	(*CreateVersionRequest)(nil),            // 127: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),           // 128: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),                // 129: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),               // 130: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),              // 131: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),             // 132: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),            // 133: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),            // 134: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),            // 135: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),           // 136: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),           // 137: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),           // 138: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),          // 139: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),             // 140: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),                  // 141: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),             // 142: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),            // 143: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                           // 144: atoll.v1.Child
+	(*DiffRequest)(nil),                     // 145: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),                    // 146: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                       // 147: atoll.v1.KeyChange
+	(*Extent)(nil),                          // 148: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),              // 149: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),             // 150: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),              // 151: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),             // 152: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),             // 153: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),              // 154: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),             // 155: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),               // 156: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),              // 157: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                           // 158: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),            // 159: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),          // 160: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),         // 161: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),            // 162: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),           // 163: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),                 // 164: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),                   // 165: atoll.v1.RenameRequest
+	(*Grant)(nil),                           // 166: atoll.v1.Grant
+	(*SetGrantRequest)(nil),                 // 167: atoll.v1.SetGrantRequest
+	(*ListGrantsRequest)(nil),               // 168: atoll.v1.ListGrantsRequest
+	(*ListGrantsResponse)(nil),              // 169: atoll.v1.ListGrantsResponse
+	(*ChangeOwnerRequest)(nil),              // 170: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),            // 171: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                          // 172: atoll.v1.Limits
+	(*Limit)(nil),                           // 173: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),                 // 174: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                           // 175: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),                // 176: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                      // 177: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),              // 178: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),                // 179: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),               // 180: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),             // 181: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),               // 182: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),              // 183: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                            // 184: atoll.v1.User
+	(*SignOnAccount)(nil),                   // 185: atoll.v1.SignOnAccount
+	(*IdentityProvider)(nil),                // 186: atoll.v1.IdentityProvider
+	(*GetIdentityProviderRequest)(nil),      // 187: atoll.v1.GetIdentityProviderRequest
+	(*SetIdentityProviderRequest)(nil),      // 188: atoll.v1.SetIdentityProviderRequest
+	(*RemoveIdentityProviderRequest)(nil),   // 189: atoll.v1.RemoveIdentityProviderRequest
+	(*RemoveIdentityProviderResponse)(nil),  // 190: atoll.v1.RemoveIdentityProviderResponse
+	(*EndLoginsRequest)(nil),                // 191: atoll.v1.EndLoginsRequest
+	(*EndLoginsResponse)(nil),               // 192: atoll.v1.EndLoginsResponse
+	(*CreateUserRequest)(nil),               // 193: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 194: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 195: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 196: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 197: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 198: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 199: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 200: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 201: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 202: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 203: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 204: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 205: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 206: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 207: atoll.v1.Remote
+	(*CopyState)(nil),                       // 208: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 209: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 210: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 211: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 212: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 213: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 214: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 215: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 216: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 217: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 218: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 219: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 220: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 221: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 222: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 223: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 224: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 225: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 226: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 227: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 228: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 229: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 230: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 231: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 232: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 233: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 234: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 235: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 236: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 237: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 238: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 239: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 240: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 241: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 242: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 243: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 244: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 245: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 246: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 247: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 248: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 249: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 250: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 251: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 252: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 253: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 254: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 255: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 256: atoll.v1.GetCapacityResponse
+	(*GetPermissionsRequest)(nil),           // 257: atoll.v1.GetPermissionsRequest
+	(*GetPermissionsResponse)(nil),          // 258: atoll.v1.GetPermissionsResponse
+	(*Permissions)(nil),                     // 259: atoll.v1.Permissions
+	(*GetMediumHealthRequest)(nil),          // 260: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 261: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 262: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 263: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 264: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 265: atoll.v1.Client
+	(*Mirror)(nil),                          // 266: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 267: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 268: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 269: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 270: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 271: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 272: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 273: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 274: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 275: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 276: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 277: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 278: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 279: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 280: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 281: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 282: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 283: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 284: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 285: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 286: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 287: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 288: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 289: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 290: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 291: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 292: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 293: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 294: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 295: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 296: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 297: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 298: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 299: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 300: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 301: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 302: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 303: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 304: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 305: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 306: atoll.v1.RevokeAccessKeyRequest
+	(*GetBucketRulesRequest)(nil),           // 307: atoll.v1.GetBucketRulesRequest
+	(*BucketRules)(nil),                     // 308: atoll.v1.BucketRules
+	(*BucketDocument)(nil),                  // 309: atoll.v1.BucketDocument
+	(*PublicAccess)(nil),                    // 310: atoll.v1.PublicAccess
+	(*SetBucketRulesRequest)(nil),           // 311: atoll.v1.SetBucketRulesRequest
+	(*SetBucketRulesResponse)(nil),          // 312: atoll.v1.SetBucketRulesResponse
+	nil,                                     // 313: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 314: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 315: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 316: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 317: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 318: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 319: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 320: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 321: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 322: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 323: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	321, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	322, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	322, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	323, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	32,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	322, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	323, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	28,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	29,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	30,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	27,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	208, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	224, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	209, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	225, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	27,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	31,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	27,  // 15: atoll.v1.ResumeDeletionResponse.problems:type_name -> atoll.v1.Problem
 	24,  // 16: atoll.v1.ResumeDeletionResponse.due:type_name -> atoll.v1.DueDeletion
-	322, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
+	323, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
 	27,  // 18: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	321, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	322, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	322, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	322, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	323, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	323, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	35,  // 22: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	321, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	322, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	322, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	323, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	36,  // 25: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	43,  // 26: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	49,  // 27: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	321, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	322, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	56,  // 29: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	321, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	322, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	322, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	323, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	63,  // 32: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	78,  // 33: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	74,  // 34: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	322, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	322, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	321, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	322, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	322, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	323, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	323, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	322, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	323, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	323, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	82,  // 40: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	322, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	322, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	322, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	322, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	322, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	323, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	323, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	323, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	323, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	323, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	91,  // 46: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	93,  // 47: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	92,  // 48: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	321, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	321, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	322, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	312, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	171, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	322, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	322, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	322, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	323, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	313, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	172, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	323, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	98,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	207, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	321, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	208, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	322, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
 	95,  // 58: atoll.v1.Volume.compression:type_name -> atoll.v1.Compression
-	322, // 59: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
-	321, // 60: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
-	322, // 61: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	323, // 59: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	322, // 60: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	323, // 61: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	98,  // 62: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	98,  // 63: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	313, // 64: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	171, // 65: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	321, // 66: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	321, // 67: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
-	94,  // 68: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	94,  // 69: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	322, // 70: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	322, // 71: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	314, // 72: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	322, // 73: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
-	315, // 74: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	125, // 75: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	126, // 76: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	125, // 77: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	322, // 78: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
-	125, // 79: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	125, // 80: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	125, // 81: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	316, // 82: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	143, // 83: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	147, // 84: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	146, // 85: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	321, // 86: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
-	321, // 87: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
-	317, // 88: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	322, // 89: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	318, // 90: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	157, // 91: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	165, // 92: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	319, // 93: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	172, // 94: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	172, // 95: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	172, // 96: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	172, // 97: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	172, // 98: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	172, // 99: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	171, // 100: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	322, // 101: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	322, // 102: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	322, // 103: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	322, // 104: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
-	322, // 105: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	176, // 106: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	322, // 107: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	322, // 108: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	184, // 109: atoll.v1.User.sign_on:type_name -> atoll.v1.SignOnAccount
-	321, // 110: atoll.v1.IdentityProvider.recheck:type_name -> google.protobuf.Duration
-	321, // 111: atoll.v1.IdentityProvider.grace:type_name -> google.protobuf.Duration
-	321, // 112: atoll.v1.IdentityProvider.login_life:type_name -> google.protobuf.Duration
-	185, // 113: atoll.v1.SetIdentityProviderRequest.provider:type_name -> atoll.v1.IdentityProvider
-	183, // 114: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	321, // 115: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	322, // 116: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	322, // 117: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	322, // 118: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	210, // 119: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	201, // 120: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	235, // 121: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	322, // 122: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	322, // 123: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
-	322, // 124: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	322, // 125: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	321, // 126: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	207, // 127: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	322, // 128: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	322, // 129: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	322, // 130: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
-	322, // 131: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
-	237, // 132: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 133: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	201, // 134: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	212, // 135: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	322, // 136: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	206, // 137: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	206, // 138: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	206, // 139: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	208, // 140: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	207, // 141: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	321, // 142: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	322, // 143: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	321, // 144: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	321, // 145: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
-	322, // 146: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
-	321, // 147: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	321, // 148: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
-	225, // 149: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	222, // 150: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	223, // 151: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	223, // 152: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	224, // 153: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	209, // 154: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	209, // 155: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	321, // 156: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	322, // 157: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	321, // 158: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	238, // 159: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	322, // 160: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	321, // 161: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	243, // 162: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	321, // 163: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	322, // 164: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	322, // 165: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	321, // 166: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	250, // 167: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	322, // 168: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	251, // 169: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	251, // 170: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	251, // 171: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	251, // 172: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	251, // 173: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	322, // 174: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 175: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	258, // 176: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
-	27,  // 177: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	261, // 178: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	264, // 179: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	322, // 180: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	321, // 181: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	322, // 182: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 183: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	321, // 184: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 185: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	321, // 186: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	265, // 187: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	321, // 188: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	279, // 189: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	280, // 190: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	320, // 191: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	321, // 192: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	322, // 193: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	280, // 194: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	147, // 195: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	289, // 196: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	322, // 197: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	292, // 198: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	322, // 199: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	292, // 200: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	295, // 201: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	322, // 202: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	295, // 203: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	321, // 204: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	322, // 205: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	322, // 206: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	321, // 207: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	300, // 208: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	300, // 209: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	308, // 210: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
-	308, // 211: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
-	308, // 212: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
-	309, // 213: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
-	18,  // 214: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 215: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 216: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 217: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 218: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 219: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 220: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 221: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 222: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 223: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 224: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 225: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 226: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 227: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 228: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 229: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 230: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 231: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 232: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 233: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 234: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 235: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 236: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 237: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 238: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 239: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 240: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 241: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 242: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 243: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 244: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 245: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 246: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 247: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 248: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	109, // 249: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	115, // 250: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	119, // 251: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	116, // 252: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	120, // 253: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	121, // 254: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	123, // 255: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	110, // 256: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	96,  // 257: atoll.v1.VolumeService.EstimateCompression:input_type -> atoll.v1.EstimateCompressionRequest
-	111, // 258: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	112, // 259: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	114, // 260: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	99,  // 261: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	101, // 262: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	103, // 263: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	105, // 264: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	107, // 265: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 266: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	126, // 267: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	128, // 268: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	130, // 269: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	131, // 270: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	133, // 271: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	134, // 272: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	136, // 273: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	137, // 274: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	139, // 275: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	140, // 276: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	141, // 277: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	144, // 278: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	148, // 279: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	150, // 280: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	152, // 281: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	153, // 282: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	155, // 283: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	158, // 284: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	159, // 285: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	161, // 286: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	163, // 287: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	164, // 288: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	169, // 289: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	166, // 290: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	167, // 291: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	170, // 292: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	175, // 293: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	173, // 294: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	177, // 295: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	178, // 296: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	180, // 297: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	181, // 298: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	192, // 299: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	193, // 300: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	195, // 301: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	199, // 302: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	196, // 303: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	197, // 304: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	186, // 305: atoll.v1.SignOnService.GetIdentityProvider:input_type -> atoll.v1.GetIdentityProviderRequest
-	187, // 306: atoll.v1.SignOnService.SetIdentityProvider:input_type -> atoll.v1.SetIdentityProviderRequest
-	188, // 307: atoll.v1.SignOnService.RemoveIdentityProvider:input_type -> atoll.v1.RemoveIdentityProviderRequest
-	190, // 308: atoll.v1.SignOnService.EndLogins:input_type -> atoll.v1.EndLoginsRequest
-	202, // 309: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	204, // 310: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	205, // 311: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	213, // 312: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	214, // 313: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	216, // 314: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	218, // 315: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	219, // 316: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	221, // 317: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	222, // 318: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	226, // 319: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	225, // 320: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	228, // 321: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	229, // 322: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	231, // 323: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	233, // 324: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	239, // 325: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	236, // 326: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	240, // 327: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	241, // 328: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	242, // 329: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	244, // 330: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	246, // 331: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	266, // 332: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	267, // 333: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	269, // 334: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	270, // 335: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	271, // 336: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	272, // 337: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	273, // 338: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	275, // 339: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	277, // 340: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	281, // 341: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	283, // 342: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	285, // 343: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	287, // 344: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	248, // 345: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	252, // 346: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	254, // 347: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	259, // 348: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	262, // 349: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	290, // 350: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	293, // 351: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	256, // 352: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
-	9,   // 353: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 354: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 355: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 356: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	296, // 357: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	298, // 358: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	301, // 359: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	303, // 360: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	305, // 361: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	306, // 362: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
-	310, // 363: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
-	19,  // 364: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 365: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 366: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 367: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 368: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 369: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 370: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 371: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 372: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 373: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 374: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 375: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 376: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 377: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 378: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 379: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 380: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 381: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 382: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 383: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 384: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 385: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 386: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 387: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 388: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 389: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 390: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 391: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 392: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 393: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 394: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 395: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 396: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 397: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 398: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 399: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	118, // 400: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 401: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	117, // 402: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 403: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	122, // 404: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	124, // 405: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 406: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	97,  // 407: atoll.v1.VolumeService.EstimateCompression:output_type -> atoll.v1.EstimateCompressionResponse
-	94,  // 408: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	113, // 409: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 410: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	100, // 411: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	102, // 412: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	104, // 413: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	106, // 414: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	108, // 415: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 416: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	127, // 417: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	129, // 418: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	127, // 419: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	132, // 420: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	125, // 421: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	135, // 422: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	125, // 423: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	138, // 424: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 425: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	201, // 426: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	142, // 427: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	145, // 428: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	149, // 429: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	151, // 430: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	125, // 431: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	154, // 432: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	156, // 433: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	157, // 434: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	160, // 435: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	162, // 436: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	157, // 437: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	157, // 438: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	157, // 439: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	165, // 440: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	168, // 441: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	157, // 442: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	171, // 443: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	174, // 444: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	176, // 445: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	179, // 446: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	157, // 447: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	182, // 448: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	183, // 449: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	194, // 450: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	183, // 451: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	200, // 452: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	183, // 453: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	198, // 454: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	185, // 455: atoll.v1.SignOnService.GetIdentityProvider:output_type -> atoll.v1.IdentityProvider
-	185, // 456: atoll.v1.SignOnService.SetIdentityProvider:output_type -> atoll.v1.IdentityProvider
-	189, // 457: atoll.v1.SignOnService.RemoveIdentityProvider:output_type -> atoll.v1.RemoveIdentityProviderResponse
-	191, // 458: atoll.v1.SignOnService.EndLogins:output_type -> atoll.v1.EndLoginsResponse
-	203, // 459: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	201, // 460: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	201, // 461: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	206, // 462: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	215, // 463: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	217, // 464: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	206, // 465: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	220, // 466: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	211, // 467: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	207, // 468: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	234, // 469: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	227, // 470: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	223, // 471: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	230, // 472: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	232, // 473: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	234, // 474: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	211, // 475: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	235, // 476: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	211, // 477: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	211, // 478: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	243, // 479: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	245, // 480: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	247, // 481: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	265, // 482: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	268, // 483: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	265, // 484: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	265, // 485: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	265, // 486: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	265, // 487: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	274, // 488: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	276, // 489: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	278, // 490: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	282, // 491: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	284, // 492: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	286, // 493: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	288, // 494: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	249, // 495: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	253, // 496: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	255, // 497: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	260, // 498: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	263, // 499: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	291, // 500: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	294, // 501: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	257, // 502: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
-	10,  // 503: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 504: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 505: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	201, // 506: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	297, // 507: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	299, // 508: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	302, // 509: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	304, // 510: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	300, // 511: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	307, // 512: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
-	311, // 513: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
-	364, // [364:514] is the sub-list for method output_type
-	214, // [214:364] is the sub-list for method input_type
-	214, // [214:214] is the sub-list for extension type_name
-	214, // [214:214] is the sub-list for extension extendee
-	0,   // [0:214] is the sub-list for field type_name
+	314, // 64: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	172, // 65: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	322, // 66: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	322, // 67: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	322, // 68: atoll.v1.SetSettingsRequest.cold_after:type_name -> google.protobuf.Duration
+	94,  // 69: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	94,  // 70: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	323, // 71: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	323, // 72: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	315, // 73: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	323, // 74: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	316, // 75: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	126, // 76: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	127, // 77: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	126, // 78: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	323, // 79: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	126, // 80: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	126, // 81: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	126, // 82: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	317, // 83: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	144, // 84: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	148, // 85: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	147, // 86: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	322, // 87: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	322, // 88: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	318, // 89: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	323, // 90: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	319, // 91: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	158, // 92: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	166, // 93: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
+	320, // 94: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	173, // 95: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	173, // 96: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	173, // 97: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	173, // 98: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	173, // 99: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	173, // 100: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	172, // 101: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	323, // 102: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	323, // 103: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	323, // 104: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	323, // 105: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	323, // 106: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	177, // 107: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	323, // 108: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	323, // 109: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	185, // 110: atoll.v1.User.sign_on:type_name -> atoll.v1.SignOnAccount
+	322, // 111: atoll.v1.IdentityProvider.recheck:type_name -> google.protobuf.Duration
+	322, // 112: atoll.v1.IdentityProvider.grace:type_name -> google.protobuf.Duration
+	322, // 113: atoll.v1.IdentityProvider.login_life:type_name -> google.protobuf.Duration
+	186, // 114: atoll.v1.SetIdentityProviderRequest.provider:type_name -> atoll.v1.IdentityProvider
+	184, // 115: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	322, // 116: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	323, // 117: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	323, // 118: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	323, // 119: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	211, // 120: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	202, // 121: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	236, // 122: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	323, // 123: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	323, // 124: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
+	323, // 125: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	323, // 126: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	322, // 127: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	208, // 128: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	323, // 129: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	323, // 130: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	323, // 131: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
+	323, // 132: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
+	238, // 133: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 134: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	202, // 135: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	213, // 136: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	323, // 137: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	207, // 138: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	207, // 139: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	207, // 140: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	209, // 141: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	208, // 142: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	322, // 143: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	323, // 144: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	322, // 145: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	322, // 146: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
+	323, // 147: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
+	322, // 148: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	322, // 149: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
+	226, // 150: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	223, // 151: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	224, // 152: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	224, // 153: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	225, // 154: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	210, // 155: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	210, // 156: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	322, // 157: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	323, // 158: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	322, // 159: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	239, // 160: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	323, // 161: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	322, // 162: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	244, // 163: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	322, // 164: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	323, // 165: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	323, // 166: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	322, // 167: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	251, // 168: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	323, // 169: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	252, // 170: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	252, // 171: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	252, // 172: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	252, // 173: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	252, // 174: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	323, // 175: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 176: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	259, // 177: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
+	27,  // 178: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	262, // 179: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	265, // 180: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	323, // 181: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	322, // 182: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	323, // 183: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 184: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	322, // 185: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	266, // 186: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	322, // 187: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	266, // 188: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	322, // 189: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	280, // 190: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	281, // 191: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	321, // 192: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	322, // 193: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	323, // 194: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	281, // 195: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	148, // 196: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	290, // 197: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	323, // 198: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	293, // 199: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	323, // 200: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	293, // 201: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	296, // 202: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	323, // 203: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	296, // 204: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	322, // 205: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	323, // 206: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	323, // 207: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	322, // 208: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	301, // 209: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	301, // 210: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	309, // 211: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
+	309, // 212: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
+	309, // 213: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
+	310, // 214: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
+	18,  // 215: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 216: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 217: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 218: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 219: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 220: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 221: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 222: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 223: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 224: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 225: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 226: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 227: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 228: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 229: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 230: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 231: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 232: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 233: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 234: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 235: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 236: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 237: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 238: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 239: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 240: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 241: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 242: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 243: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 244: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 245: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 246: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 247: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 248: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 249: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	109, // 250: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	116, // 251: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	120, // 252: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	117, // 253: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	121, // 254: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	122, // 255: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	124, // 256: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	111, // 257: atoll.v1.VolumeService.SetSettings:input_type -> atoll.v1.SetSettingsRequest
+	110, // 258: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	96,  // 259: atoll.v1.VolumeService.EstimateCompression:input_type -> atoll.v1.EstimateCompressionRequest
+	112, // 260: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	113, // 261: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	115, // 262: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	99,  // 263: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	101, // 264: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	103, // 265: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	105, // 266: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	107, // 267: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 268: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	127, // 269: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	129, // 270: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	131, // 271: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	132, // 272: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	134, // 273: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	135, // 274: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	137, // 275: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	138, // 276: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	140, // 277: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	141, // 278: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	142, // 279: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	145, // 280: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	149, // 281: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	151, // 282: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	153, // 283: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	154, // 284: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	156, // 285: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	159, // 286: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	160, // 287: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	162, // 288: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	164, // 289: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	165, // 290: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	170, // 291: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	167, // 292: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	168, // 293: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	171, // 294: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	176, // 295: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	174, // 296: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	178, // 297: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	179, // 298: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	181, // 299: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	182, // 300: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	193, // 301: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	194, // 302: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	196, // 303: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	200, // 304: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	197, // 305: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	198, // 306: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	187, // 307: atoll.v1.SignOnService.GetIdentityProvider:input_type -> atoll.v1.GetIdentityProviderRequest
+	188, // 308: atoll.v1.SignOnService.SetIdentityProvider:input_type -> atoll.v1.SetIdentityProviderRequest
+	189, // 309: atoll.v1.SignOnService.RemoveIdentityProvider:input_type -> atoll.v1.RemoveIdentityProviderRequest
+	191, // 310: atoll.v1.SignOnService.EndLogins:input_type -> atoll.v1.EndLoginsRequest
+	203, // 311: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	205, // 312: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	206, // 313: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	214, // 314: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	215, // 315: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	217, // 316: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	219, // 317: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	220, // 318: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	222, // 319: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	223, // 320: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	227, // 321: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	226, // 322: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	229, // 323: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	230, // 324: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	232, // 325: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	234, // 326: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	240, // 327: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	237, // 328: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	241, // 329: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	242, // 330: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	243, // 331: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	245, // 332: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	247, // 333: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	267, // 334: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	268, // 335: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	270, // 336: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	271, // 337: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	272, // 338: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	273, // 339: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	274, // 340: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	276, // 341: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	278, // 342: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	282, // 343: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	284, // 344: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	286, // 345: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	288, // 346: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	249, // 347: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	253, // 348: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	255, // 349: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	260, // 350: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	263, // 351: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	291, // 352: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	294, // 353: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	257, // 354: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
+	9,   // 355: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 356: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 357: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 358: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	297, // 359: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	299, // 360: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	302, // 361: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	304, // 362: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	306, // 363: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	307, // 364: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
+	311, // 365: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
+	19,  // 366: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 367: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 368: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 369: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 370: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 371: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 372: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 373: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 374: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 375: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 376: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 377: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 378: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 379: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 380: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 381: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 382: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 383: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 384: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 385: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 386: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 387: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 388: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 389: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 390: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 391: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 392: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 393: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 394: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 395: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 396: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 397: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 398: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 399: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 400: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 401: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	119, // 402: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 403: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	118, // 404: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 405: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	123, // 406: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	125, // 407: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 408: atoll.v1.VolumeService.SetSettings:output_type -> atoll.v1.Volume
+	94,  // 409: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	97,  // 410: atoll.v1.VolumeService.EstimateCompression:output_type -> atoll.v1.EstimateCompressionResponse
+	94,  // 411: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	114, // 412: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 413: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	100, // 414: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	102, // 415: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	104, // 416: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	106, // 417: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	108, // 418: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 419: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	128, // 420: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	130, // 421: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	128, // 422: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	133, // 423: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	126, // 424: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	136, // 425: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	126, // 426: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	139, // 427: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 428: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	202, // 429: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	143, // 430: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	146, // 431: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	150, // 432: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	152, // 433: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	126, // 434: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	155, // 435: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	157, // 436: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	158, // 437: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	161, // 438: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	163, // 439: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	158, // 440: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	158, // 441: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	158, // 442: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	166, // 443: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	169, // 444: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	158, // 445: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	172, // 446: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	175, // 447: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	177, // 448: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	180, // 449: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	158, // 450: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	183, // 451: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	184, // 452: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	195, // 453: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	184, // 454: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	201, // 455: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	184, // 456: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	199, // 457: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	186, // 458: atoll.v1.SignOnService.GetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	186, // 459: atoll.v1.SignOnService.SetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	190, // 460: atoll.v1.SignOnService.RemoveIdentityProvider:output_type -> atoll.v1.RemoveIdentityProviderResponse
+	192, // 461: atoll.v1.SignOnService.EndLogins:output_type -> atoll.v1.EndLoginsResponse
+	204, // 462: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	202, // 463: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	202, // 464: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	207, // 465: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	216, // 466: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	218, // 467: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	207, // 468: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	221, // 469: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	212, // 470: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	208, // 471: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	235, // 472: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	228, // 473: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	224, // 474: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	231, // 475: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	233, // 476: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	235, // 477: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	212, // 478: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	236, // 479: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	212, // 480: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	212, // 481: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	244, // 482: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	246, // 483: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	248, // 484: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	266, // 485: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	269, // 486: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	266, // 487: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	266, // 488: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	266, // 489: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	266, // 490: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	275, // 491: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	277, // 492: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	279, // 493: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	283, // 494: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	285, // 495: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	287, // 496: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	289, // 497: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	250, // 498: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	254, // 499: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	256, // 500: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	261, // 501: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	264, // 502: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	292, // 503: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	295, // 504: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	258, // 505: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
+	10,  // 506: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 507: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 508: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	202, // 509: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	298, // 510: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	300, // 511: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	303, // 512: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	305, // 513: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	301, // 514: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	308, // 515: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
+	312, // 516: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
+	366, // [366:517] is the sub-list for method output_type
+	215, // [215:366] is the sub-list for method input_type
+	215, // [215:215] is the sub-list for extension type_name
+	215, // [215:215] is the sub-list for extension extendee
+	0,   // [0:215] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -23633,21 +23759,22 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[52].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[94].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[110].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[133].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[148].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[157].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[195].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[228].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[236].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[260].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[134].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[149].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[158].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[196].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[229].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[237].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[261].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   321,
+			NumMessages:   322,
 			NumExtensions: 0,
 			NumServices:   17,
 		},

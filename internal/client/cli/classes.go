@@ -28,7 +28,7 @@ func addClassFlags(cmd *cobra.Command, req *atollv1.CreateVolumeRequest) {
 }
 
 // addClassChangeFlags adds the flags that change a medium's classes. Each leaves its field nil unless it is given.
-func addClassChangeFlags(cmd *cobra.Command, req *atollv1.SetRedundancyRequest) {
+func addClassChangeFlags(cmd *cobra.Command, req *atollv1.SetSettingsRequest) {
 	cmd.Flags().Var(optionalText{&req.DiskClass}, "class", "disk class that takes the writes, or any")
 	cmd.Flags().Var(optionalText{&req.ColdClass}, "cold-class", "disk class that takes sealed data, or none")
 	cmd.Flags().VarPF(optionalBool{&req.Compress}, "compress", "", compressUsage+"; --compress=false ends that").NoOptDefVal = "true"

@@ -38,8 +38,8 @@ func (a *App) noteIgnoredCompression(asked bool, got *atollv1.Volume) {
 }
 
 // estimateCompression carries out "volume set --compress --dry-run".
-func (a *App) estimateCompression(cmd *cobra.Command, name string, req *atollv1.SetRedundancyRequest) error {
-	if !proto.Equal(req, &atollv1.SetRedundancyRequest{Compress: new(true)}) {
+func (a *App) estimateCompression(cmd *cobra.Command, name string, req *atollv1.SetSettingsRequest) error {
+	if !proto.Equal(req, &atollv1.SetSettingsRequest{Compress: new(true)}) {
 		return client.Usagef("--dry-run goes with --compress alone")
 	}
 	return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {

@@ -249,7 +249,7 @@ func redundancy(v *atollv1.Volume) string {
 }
 
 func (a *App) volumeSet() *cobra.Command {
-	req := &atollv1.SetRedundancyRequest{}
+	req := &atollv1.SetSettingsRequest{}
 	var minimum int32
 	var cache string
 	var exclusive, dryRun bool
@@ -301,14 +301,14 @@ Add --dry-run to estimate the saving from a sample, and change nothing.`,
 }
 
 // setVolume carries out "volume set".
-func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetRedundancyRequest) error {
+func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetSettingsRequest) error {
 	converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil || req.GetCompress()
 	if !converts && req.MinReplicas == nil && req.Cache == nil && req.Exclusive == nil && req.Compress == nil {
 		return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), name)
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		req.Name = volumeName(name)
-		r, err := c.Volumes.SetRedundancy(ctx, req)
+		r, err := c.SetSettings(ctx, req)
 		if err != nil {
 			return a.DidYouMean(ctx, c, name, err)
 		}

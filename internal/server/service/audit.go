@@ -123,6 +123,8 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.ResizeVolumeRequest:
 		return q.Name, "resize {kind} to " + atoll.FormatSize(response[atollv1.Volume](c).GetSizeBytes()), ""
 	case *atollv1.SetRedundancyRequest:
+		return q.Name, describeRedundancyChange(api.AsSettings(q), response[atollv1.Volume](c)), ""
+	case *atollv1.SetSettingsRequest:
 		return q.Name, describeRedundancyChange(q, response[atollv1.Volume](c)), ""
 	case *atollv1.SetScheduleRequest:
 		text := "set schedule of {kind} to " + cmp.Or(q.Schedule, "none")

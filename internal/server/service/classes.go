@@ -148,8 +148,8 @@ func addClassSummary(v *atollv1.Volume, s catalog.ClassSummary) {
 	}
 }
 
-// describeRedundancyChange returns the text of the event for a call of SetRedundancy.
-func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume) string {
+// describeRedundancyChange returns the text of the event for a call of SetSettings.
+func describeRedundancyChange(q *atollv1.SetSettingsRequest, v *atollv1.Volume) string {
 	minimum := ""
 	if q.MinReplicas != nil {
 		minimum = fmt.Sprintf(", min-replicas %d", *q.MinReplicas)
@@ -176,6 +176,6 @@ func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume
 	return text + minimum
 }
 
-func changesClasses(r *atollv1.SetRedundancyRequest) bool {
+func changesClasses(r *atollv1.SetSettingsRequest) bool {
 	return r.DiskClass != nil || r.ColdClass != nil || r.ColdAfter != nil
 }

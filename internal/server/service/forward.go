@@ -70,7 +70,14 @@ func (b *Backend) CheckVolume(ctx context.Context, r *atollv1.CheckVolumeRequest
 
 // SetRedundancy implements api.Backend.
 func (b *Backend) SetRedundancy(ctx context.Context, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
-	return atPrimary(ctx, b, r, b.setRedundancyHere)
+	return atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+		return b.setSettingsHere(ctx, rec, api.AsSettings(r))
+	})
+}
+
+// SetSettings implements api.Backend.
+func (b *Backend) SetSettings(ctx context.Context, r *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	return atPrimary(ctx, b, r, b.setSettingsHere)
 }
 
 // MoveVolume implements api.Backend.

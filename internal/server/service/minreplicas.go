@@ -20,7 +20,7 @@ func (b *Backend) checkMinReplicas(n int) error {
 
 // lowerMinReplicas stores the request's minimum if that lowers the medium's. It does not open the
 // medium, because opening or closing it may be what waits for replicas.
-func (b *Backend) lowerMinReplicas(ctx context.Context, id atoll.MediumID, r *atollv1.SetRedundancyRequest) error {
+func (b *Backend) lowerMinReplicas(ctx context.Context, id atoll.MediumID, r *atollv1.SetSettingsRequest) error {
 	if r.MinReplicas == nil {
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -57,11 +59,17 @@ func (b *Backend) ActiveNodes() (n int) {
 }
 
 func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
+	return b.findForSettings(ctx, name, api.AsSettings(r))
+}
+
+func (b *Backend) findForSettings(ctx context.Context, name string, r *atollv1.SetSettingsRequest) (catalog.Medium, error) {
 	var err error
 	switch {
+	case len(r.ProtoReflect().GetUnknown()) > 0:
+		err = api.WithHint(fmt.Errorf("this server does not know one of the settings: %w", atoll.ErrUnsupported), "upgrade the servers")
 	case r.Redundancy != "":
 		_, err = b.redundancy(r.Redundancy, 0)
-	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil && r.Exclusive == nil && r.Compress == nil:
+	case proto.Equal(r, &atollv1.SetSettingsRequest{Name: r.Name}):
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
@@ -75,7 +83,7 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 }
 
 // changePolicy applies a request to a record.
-func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyRequest) (err error) {
+func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetSettingsRequest) (err error) {
 	now := settings.Of(*m)
 	p, classes := now.Redundancy, changeClasses(withCompression(m.Policy.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
 	if r.Redundancy != "" {
@@ -98,9 +106,9 @@ func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyReques
 	})
 }
 
-// setRedundancyHere is SetRedundancy at the primary. Existing data is converted in the background, and
+// setSettingsHere is SetSettings at the primary. Existing data is converted in the background, and
 // the volume stays open for that.
-func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+func (b *Backend) setSettingsHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
 	if err := b.lowerMinReplicas(ctx, rec.ID, r); err != nil {
 		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
 	}

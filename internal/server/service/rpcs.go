@@ -93,6 +93,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceResizeVolumeProcedure, locks: harmless, who: owner, medium: "name", primary: find((*Backend).findToResize)},
 		{procedure: rpcs.VolumeServiceDeleteVolumeProcedure, locks: refused, who: owner, medium: "name", primary: (*Backend).findMedium},
 		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, locks: harmless, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find((*Backend).findToCheck)},
+		{procedure: rpcs.VolumeServiceSetSettingsProcedure, locks: refused, who: owner, medium: "name", primary: find((*Backend).findForSettings)},
 		{procedure: rpcs.VolumeServiceSetRedundancyProcedure, locks: refused, who: owner, medium: "name", primary: find((*Backend).findForRedundancy)},
 		{procedure: rpcs.VolumeServiceEstimateCompressionProcedure, locks: harmless, who: owner, medium: "name", primary: (*Backend).findMedium},
 		{procedure: rpcs.VolumeServiceRecoverVolumeProcedure, locks: atServer, who: admins, medium: "name"},

@@ -197,6 +197,9 @@ const (
 	// VolumeServiceCheckVolumeProcedure is the fully-qualified name of the VolumeService's CheckVolume
 	// RPC.
 	VolumeServiceCheckVolumeProcedure = "/atoll.v1.VolumeService/CheckVolume"
+	// VolumeServiceSetSettingsProcedure is the fully-qualified name of the VolumeService's SetSettings
+	// RPC.
+	VolumeServiceSetSettingsProcedure = "/atoll.v1.VolumeService/SetSettings"
 	// VolumeServiceSetRedundancyProcedure is the fully-qualified name of the VolumeService's
 	// SetRedundancy RPC.
 	VolumeServiceSetRedundancyProcedure = "/atoll.v1.VolumeService/SetRedundancy"
@@ -1786,8 +1789,10 @@ type VolumeServiceClient interface {
 	// CheckVolume checks that a medium's map, manifest and segments agree. With
 	// read_all it also reads every replica and repairs damaged ones.
 	CheckVolume(context.Context, *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
-	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
-	// converted in the background; a lower replica count applies only to new data.
+	// SetSettings changes how a medium stores its data. Existing data is converted in the
+	// background; a lower replica count applies only to new data.
+	SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
+	// SetRedundancy is SetSettings with fewer settings. Every release has it.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
 	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
@@ -1872,6 +1877,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("CheckVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		setSettings: connect.NewClient[atollv1.SetSettingsRequest, atollv1.Volume](
+			httpClient,
+			baseURL+VolumeServiceSetSettingsProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("SetSettings")),
+			connect.WithClientOptions(opts...),
+		),
 		setRedundancy: connect.NewClient[atollv1.SetRedundancyRequest, atollv1.Volume](
 			httpClient,
 			baseURL+VolumeServiceSetRedundancyProcedure,
@@ -1950,6 +1961,7 @@ type volumeServiceClient struct {
 	resizeVolume        *connect.Client[atollv1.ResizeVolumeRequest, atollv1.Volume]
 	deleteVolume        *connect.Client[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse]
 	checkVolume         *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
+	setSettings         *connect.Client[atollv1.SetSettingsRequest, atollv1.Volume]
 	setRedundancy       *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
 	estimateCompression *connect.Client[atollv1.EstimateCompressionRequest, atollv1.EstimateCompressionResponse]
 	recoverVolume       *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
@@ -2020,6 +2032,15 @@ func (c *volumeServiceClient) DeleteVolume(ctx context.Context, req *atollv1.Del
 // CheckVolume calls atoll.v1.VolumeService.CheckVolume.
 func (c *volumeServiceClient) CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
 	response, err := c.checkVolume.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetSettings calls atoll.v1.VolumeService.SetSettings.
+func (c *volumeServiceClient) SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	response, err := c.setSettings.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2143,8 +2164,10 @@ type VolumeServiceHandler interface {
 	// CheckVolume checks that a medium's map, manifest and segments agree. With
 	// read_all it also reads every replica and repairs damaged ones.
 	CheckVolume(context.Context, *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
-	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
-	// converted in the background; a lower replica count applies only to new data.
+	// SetSettings changes how a medium stores its data. Existing data is converted in the
+	// background; a lower replica count applies only to new data.
+	SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
+	// SetRedundancy is SetSettings with fewer settings. Every release has it.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
 	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
@@ -2223,6 +2246,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		VolumeServiceCheckVolumeProcedure,
 		svc.CheckVolume,
 		connect.WithSchema(volumeServiceMethods.ByName("CheckVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	volumeServiceSetSettingsHandler := connect.NewUnaryHandlerSimple(
+		VolumeServiceSetSettingsProcedure,
+		svc.SetSettings,
+		connect.WithSchema(volumeServiceMethods.ByName("SetSettings")),
 		connect.WithHandlerOptions(opts...),
 	)
 	volumeServiceSetRedundancyHandler := connect.NewUnaryHandlerSimple(
@@ -2307,6 +2336,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceDeleteVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceCheckVolumeProcedure:
 			volumeServiceCheckVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceSetSettingsProcedure:
+			volumeServiceSetSettingsHandler.ServeHTTP(w, r)
 		case VolumeServiceSetRedundancyProcedure:
 			volumeServiceSetRedundancyHandler.ServeHTTP(w, r)
 		case VolumeServiceEstimateCompressionProcedure:
@@ -2364,6 +2395,10 @@ func (UnimplementedVolumeServiceHandler) DeleteVolume(context.Context, *atollv1.
 
 func (UnimplementedVolumeServiceHandler) CheckVolume(context.Context, *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.CheckVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SetSettings is not implemented"))
 }
 
 func (UnimplementedVolumeServiceHandler) SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {

@@ -27,7 +27,7 @@ func (w *world) mayCompress(k *kind, redundancy string) bool {
 }
 
 func (m *medium) setCompression(on bool) error {
-	return errorOf(call(m.w, m.w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: m.name, Compress: &on}))
+	return errorOf(call(m.w, m.w.api().Volumes.SetSettings, &atollv1.SetSettingsRequest{Name: m.name, Compress: &on}))
 }
 
 func toggleCompression(w *world, m *medium) error {

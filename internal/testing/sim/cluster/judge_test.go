@@ -77,9 +77,9 @@ func (w *world) alignClones() error {
 	for _, m := range w.media {
 		v, err := ask(w, w.api().Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: m.name})
 		if v.GetSharedRedundancy() != "" {
-			r := &atollv1.SetRedundancyRequest{Name: m.name, Redundancy: v.SharedRedundancy, MinReplicas: new(int32(0))} // Its minimum may not fit.
+			r := &atollv1.SetSettingsRequest{Name: m.name, Redundancy: v.SharedRedundancy, MinReplicas: new(int32(0))} // Its minimum may not fit.
 			r.Compress = new(v.Compress && r.Redundancy != "replicas=1")
-			_, err = call(w, w.api().Volumes.SetRedundancy, r)
+			_, err = call(w, w.api().Volumes.SetSettings, r)
 		}
 		if err != nil {
 			return err

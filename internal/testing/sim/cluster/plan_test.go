@@ -188,7 +188,7 @@ func (w *world) createMediumWith(k *kind, redundancy string) (*medium, error) {
 			err = c.(s3Connection).enableVersioning(ctx)
 		}
 		if err == nil {
-			_, err = call(w, w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy, Compress: &compress})
+			_, err = call(w, w.api().Volumes.SetSettings, &atollv1.SetSettingsRequest{Name: name, Redundancy: redundancy, Compress: &compress})
 		}
 	case database:
 		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Redundancy: redundancy})
