@@ -71,7 +71,6 @@ const (
 	// Level 8 is not released yet.
 
 	LevelCompression    = 8 // Sealed data can be compressed: segment tables of version 6.
-	LevelDirectShards   = 8 // New data can go straight to shards; an older server would skip it in a replay.
 	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
 	LevelRemoteLocks    = 8 // A rule can lock its copies, and a remote can show a store's past. Older servers would ignore both.
 	LevelObjectVersions = 8 // A bucket can have object versions and Object Lock: file systems of format 4.

@@ -38,8 +38,7 @@
 //	    it is referenced, nobody holds it, no block that moved there is in use,
 //	    no running compaction writes there, and the manifest itself does not use
 //	    it. It is compacted only when it was sealed before the mark. Nodes are
-//	    told of either only after that manifest is durable, and a grace time. A direct
-//	    segment (direct.go) counts as sealed before a mark when all its links lie before it.
+//	    told of either only after that manifest is durable, and a grace time.
 //	M6  Bytes on nodes are deleted only for ordinals that a durable manifest
 //	    says were dropped or compacted, or that the head has in a range of
 //	    abandoned ones. Unknown ordinals are kept and logged.

@@ -407,7 +407,7 @@ func (e *encoder) readCargo(ctx context.Context, b atoll.BlockNo, dst []byte, re
 // registered without hearing of it is given up: there is one at a time.
 func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, size atoll.BlockNo, salt crypt.Salt) (seg atoll.SegmentID, err error) {
 	err = m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
-		if h, err = m.withoutShards(h); err != nil {
+		if h, err = withoutShards(h); err != nil {
 			return h, err
 		}
 		h, seg, err = headRegister(h, catalog.Shards, copyset, size, m.opts.maxListed())
@@ -508,7 +508,7 @@ func (m *Medium) Uncoded() (list []Victim, late int64) {
 // sealed, that are to be brought into the form that the policy asks for.
 func (m *Medium) Recoding() bool {
 	policy := m.Info().Policy
-	if bad := len(m.Miscoded(1)) > 0 || m.OffClassAfterMark() || m.MiscodedAfterMark(); bad || policy.SealedCode().Data == 0 {
+	if bad := len(m.Miscoded(1)) > 0 || m.OffClassAfterMark(); bad || policy.SealedCode().Data == 0 {
 		return bad
 	}
 	u := m.uncoded()

@@ -26,7 +26,6 @@ const (
 	kindMark     segment.Kind = 6 // where a mark was taken; no payload
 	kindVersions segment.Kind = 7 // page of the list of versions
 	kindVerRoot  segment.Kind = 8 // root of the kind of a version
-	kindLink     segment.Kind = 9 // a record of the kind that lies in a direct segment
 
 	// FirstKind is the lowest record kind that a kind of medium may use.
 	FirstKind segment.Kind = 16
@@ -183,8 +182,7 @@ type Mark struct {
 	Seq     uint64        // sequence number of the first record to replay
 	Bulk    atoll.Ordinal // bulk segments below were sealed when it was taken
 
-	count  int64         // blocks the kind had appended to the hot lane since Open
-	direct atoll.Ordinal // All links to direct segments below this ordinal lie before the mark. It is not stored.
+	count int64 // blocks the kind had appended to the hot lane since Open
 }
 
 // state of a segment in the table.

@@ -56,7 +56,7 @@ func full(h catalog.Head, lane catalog.Lane) bool {
 		}
 	}
 	if lane == catalog.Shards {
-		return n > MaxDirect
+		return n > 0
 	}
 	return n >= atoll.MaxUnsealed-1
 }

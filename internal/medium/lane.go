@@ -146,9 +146,7 @@ func (m *Medium) Roll(ctx context.Context, id catalog.Lane) error {
 // append begin from before Mark until then. None of its bulk appends may be
 // between Submit and Live or Hold meanwhile (M4).
 func (m *Medium) Mark(ctx context.Context) Mark {
-	direct := m.directBelow()
 	mark, err := m.mark(ctx)
-	mark.direct = direct
 	if err != nil {
 		if ctx.Err() == nil {
 			m.log.Warn("mark not taken", "medium", m.id, "err", err)

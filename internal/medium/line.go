@@ -230,7 +230,7 @@ func (f *foreign) readAs(ctx context.Context, k *known, o atoll.Ordinal, e entry
 		return fmt.Errorf("read segment %d of medium %v: %w", o, f.id, atoll.ErrNotExist)
 	}
 	if e.Remap.IsZero() {
-		return e.body(f.id, o).readSums(ctx, f.opts.Nodes, block, dst, sums)
+		return f.opts.Nodes.ReadSums(ctx, atoll.SegmentID{Medium: f.id, Ordinal: o, Copyset: e.Copyset}, block, dst, sums)
 	}
 	r, err := f.remap(ctx, o, e.Remap)
 	if err != nil {

@@ -38,7 +38,6 @@ func (m *Medium) loadManifest(ctx context.Context, h catalog.Head) error {
 	}
 	m.doomLoaded()
 	m.mergeHead(h)
-	m.dropUnlistedShards(h)
 	m.countOwn()
 	if err := m.loadRemaps(ctx); err != nil {
 		return err

@@ -239,7 +239,7 @@ func (m *Medium) before(mark *Mark, lane catalog.Lane, o atoll.Ordinal) bool {
 	case catalog.Bulk:
 		return o < mark.Bulk && !slices.ContainsFunc(m.mu.moving, func(from atoll.Ordinal) bool { return o >= from })
 	case catalog.Shards:
-		return !m.mayReplay(mark, o) // What has moved there was before.
+		return true // what is in it was before
 	}
 	return o < mark.Ordinal
 }

@@ -104,8 +104,6 @@ type Medium struct {
 
 	key atomic.Pointer[crypt.MediumKey] // nil while new segments are not encrypted
 
-	direct directs
-
 	appended  atomic.Int64 // blocks in the hot lane from the mark at Open on
 	reserve   atomic.Int32 // calls for which the hot lane may use the nodes' last reserve
 	written   atomic.Int64 // blocks of own records since Open
@@ -346,9 +344,6 @@ func (m *Medium) read(ctx context.Context, o atoll.Ordinal, info uint64, block a
 		return err
 	}
 	if r == nil {
-		if own.shape = m.table.at(o).shape(); catalog.Lane(info>>8) == catalog.Shards && !own.shape.IsCoded() {
-			return errNoBlock(m.id, o, block)
-		}
 		return own.readSums(ctx, m.opts.Nodes, block, dst, sums)
 	}
 	for len(dst) > 0 {

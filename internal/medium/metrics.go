@@ -19,7 +19,6 @@ type Metrics struct {
 	movedBytes      prometheus.Counter
 	reclaimedBytes  prometheus.Counter
 	writtenBytes    prometheus.Counter
-	directBytes     prometheus.Counter
 }
 
 // NewMetrics makes the metrics and registers them.
@@ -49,9 +48,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	m.writtenBytes = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "atoll_medium_written_bytes_total", Help: "Bytes of all segments sealed, one replica: data, map pages, manifests, what compaction copied, and headers."})
-	m.directBytes = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "atoll_medium_direct_bytes_total", Help: "Bytes of uploads, imports and restores written straight to shards, without parity."})
-	reg.MustRegister(m.directBytes, m.manifestSeconds, m.openSeconds, m.segmentsRemoved, m.manifestBytes, m.versionsMade, m.versions,
+	reg.MustRegister(m.manifestSeconds, m.openSeconds, m.segmentsRemoved, m.manifestBytes, m.versionsMade, m.versions,
 		m.liveBytes, m.deadBytes, m.movedBytes, m.reclaimedBytes, m.writtenBytes)
 	return m
 }
@@ -71,12 +68,6 @@ func (m *Metrics) opened(d time.Duration) {
 func (m *Metrics) filled(bytes int64) {
 	if m != nil {
 		m.writtenBytes.Add(float64(bytes))
-	}
-}
-
-func (m *Metrics) wroteDirect(bytes int64) {
-	if m != nil {
-		m.directBytes.Add(float64(bytes))
 	}
 }
 

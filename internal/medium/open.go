@@ -113,7 +113,6 @@ func newMedium(opts Options, id atoll.MediumID, h catalog.Head) *Medium {
 		manifests: make(chan struct{}, 1), copies: make(chan struct{}, maxMoves), moves: make(chan struct{}, 1), encodes: make(chan struct{}, 1), updates: make(chan struct{}, 1), lost: make(chan struct{}),
 		keeps: make(chan struct{}, 1), sweeps: make(chan struct{}, 1), minimumUsed: make(chan struct{}, 1), noting: make(chan struct{}, 1),
 	}
-	m.direct = directs{writing: map[*Direct]atoll.Ordinal{}, linked: map[atoll.Ordinal]bool{}}
 	m.tenure.Store(&tenure{session: opts.Session, over: make(chan struct{})})
 	m.own = newOwner(opts.Catalog, h, m.lose)
 	m.own.follows = opts.Next != nil

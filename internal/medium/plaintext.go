@@ -92,7 +92,7 @@ func (m *Medium) Plaintext() Plaintext {
 	defer m.mu.Unlock()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
-		if s.getSalt() != 0 || lane == catalog.Shards && !m.isDirect(o, s) || st == stateDropped || st == stateGone {
+		if s.getSalt() != 0 || lane == catalog.Shards || st == stateDropped || st == stateGone {
 			return
 		}
 		p.Below, p.Live, p.Kept = o+1, p.Live+int64(s.live.Load()), p.Kept+1

@@ -76,7 +76,6 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 			return err
 		}
 	}
-	m.abandonFailedDirects(ctx)
 	if err := m.abandonUnansweredShards(ctx); err != nil {
 		return err
 	}

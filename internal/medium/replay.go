@@ -65,7 +65,6 @@ func (m *Medium) scan(ctx context.Context, fn func(Record) error) error {
 		}
 		blocks += int64(s.Length - min(from, s.Length))
 	}
-	m.noteReplayed()
 	hot := &m.lanes[catalog.Hot]
 	if !hot.scanned {
 		m.appended.Add(blocks)
@@ -123,7 +122,7 @@ func (r *replayer) segment(ctx context.Context, s catalog.Sealed, from atoll.Blo
 			return fmt.Errorf("batch of segment %v at %d where %v at %d was expected: %w", h.Segment(), h.Offset(), s.Seg, at, atoll.ErrCorrupt)
 		}
 		at = h.Next()
-		return r.batch(ctx, h)
+		return r.batch(h)
 	})
 	if err == nil && at != s.Length {
 		err = fmt.Errorf("batches end at block %d of %d: %w", at, s.Length, atoll.ErrCorrupt)
@@ -135,7 +134,7 @@ func (r *replayer) segment(ctx context.Context, s catalog.Sealed, from atoll.Blo
 }
 
 // batch gives the records of one batch to the kind.
-func (r *replayer) batch(ctx context.Context, h segment.Header) error {
+func (r *replayer) batch(h segment.Header) error {
 	salt, err := r.m.replayedSalt(h)
 	if err != nil {
 		return err
@@ -149,11 +148,6 @@ func (r *replayer) batch(ctx context.Context, h segment.Header) error {
 			continue
 		}
 		r.last = rec.Seq
-		if rec.Kind == kindLink {
-			if err := r.link(ctx, h.Segment(), rec); err != nil {
-				return err
-			}
-		}
 		if rec.Kind < FirstKind || r.fn == nil {
 			continue
 		}

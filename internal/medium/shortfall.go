@@ -87,7 +87,7 @@ func (m *Medium) narrowTest() func(atoll.Ordinal, *slot) bool {
 
 // HoldsCode reports whether the medium has, or may be writing, shards of the code.
 func (m *Medium) HoldsCode(code catalog.Code) (holds bool) {
-	if len(m.encodes) > 0 || m.writesDirect(0) {
+	if len(m.encodes) > 0 {
 		return true
 	}
 	m.mu.Lock()

@@ -38,16 +38,14 @@ func (m *Medium) abandonUnanswered(ctx context.Context, l *lane) error {
 	return err
 }
 
-// withoutShards abandons the coded segments that a head lists as unsealed, except those of WriteDirect.
-func (m *Medium) withoutShards(h catalog.Head) (_ catalog.Head, err error) {
+// withoutShards abandons the coded segment that a head lists as unsealed, if any.
+func withoutShards(h catalog.Head) (catalog.Head, error) {
 	for _, u := range h.Unsealed {
-		if u.Lane == catalog.Shards && !m.writesDirect(u.Seg.Ordinal) {
-			if h, err = headAbandon(h, u.Seg); err != nil {
-				break
-			}
+		if u.Lane == catalog.Shards {
+			return headAbandon(h, u.Seg)
 		}
 	}
-	return h, err
+	return h, nil
 }
 
 // abandonUnansweredShards is abandonUnanswered for a coded segment. It does nothing during an encoding.
@@ -61,10 +59,7 @@ func (m *Medium) abandonUnansweredShards(ctx context.Context) error {
 	default:
 		return nil
 	}
-	m.shardsLeft.Store(false)
-	err := m.own.write(ctx, true, m.withoutShards)
-	if err != nil {
-		m.shardsLeft.Store(true)
-	}
+	err := m.own.write(ctx, true, withoutShards)
+	m.shardsLeft.Store(err != nil)
 	return err
 }

@@ -409,7 +409,7 @@ func (m *Medium) AppendMark(ctx context.Context, e *stream.Entry) (Mark, error) 
 	}
 	m.reserve.Add(1)
 	defer m.reserve.Add(-1)
-	bulk, direct := lowest(m.own.head(), catalog.Bulk), m.directBelow()
+	bulk := lowest(m.own.head(), catalog.Bulk)
 	if err := m.submit(ctx, catalog.Hot, e); err != nil {
 		return Mark{}, err
 	}
@@ -420,7 +420,7 @@ func (m *Medium) AppendMark(ctx context.Context, e *stream.Entry) (Mark, error) 
 	m.mu.Lock()
 	bulk = max(bulk, m.mu.man.Mark.Bulk)
 	m.mu.Unlock()
-	return Mark{Ordinal: e.Seg().Ordinal, Block: e.Header(), Seq: e.Seq(), Bulk: bulk, count: count, direct: direct}, nil
+	return Mark{Ordinal: e.Seg().Ordinal, Block: e.Header(), Seq: e.Seq(), Bulk: bulk, count: count}, nil
 }
 
 // ReadRoot returns the kind's root of a version. ErrNotExist if there is no such

@@ -113,7 +113,9 @@ func (r *restorer) restorePacks(ctx context.Context, packs []*packUse) error {
 	return inParallel(ctx, r.workers, len(packs), func(ctx context.Context, reader *packReader, i int) error {
 		reader.remote, reader.medium, reader.progress = r.Remote, r.from.id.medium, r.progress
 		unread := packs[i].slots
-		err := r.restorePack(ctx, reader, packs[i].pack.packID, &unread)
+		err := reader.readSlots(ctx, packs[i].pack.packID, &unread, func(pieces []piece) error {
+			return forEach(ctx, pieceRequests, pieces, r.write)
+		})
 		if r.salvager != nil && damageOf(err) != nil {
 			err = r.salvager.skipPages(packs[i].pack.packID, unread)
 		}
@@ -135,15 +137,9 @@ func (r *restorer) restorePacks(ctx context.Context, packs []*packUse) error {
 }
 
 func (r *restorer) write(ctx context.Context, p piece) error {
-	if err := r.checkEnd(p); err != nil {
-		return err
-	}
-	return r.dst.WriteAt(ctx, p.data, int64(p.page)*PageSize)
-}
-
-func (r *restorer) checkEnd(p piece) error {
-	if int64(p.page)*PageSize+int64(len(p.data)) > r.from.record.Size {
+	off := int64(p.page) * PageSize
+	if off+int64(len(p.data)) > r.from.record.Size {
 		return fmt.Errorf("it has data beyond its end: %w", atoll.ErrCorrupt)
 	}
-	return nil
+	return r.dst.WriteAt(ctx, p.data, off)
 }

@@ -20,7 +20,7 @@ const (
 	MaxShards = 16
 	// MaxUnsealed is the largest number of unsealed segments of a medium: one
 	// in use and one registered for each of the hot and the bulk lane, two that
-	// are being sealed, and a coded one. Direct segments (medium.MaxDirect) come on top.
+	// are being sealed, and a coded one.
 	MaxUnsealed = 7
 )
 

@@ -35,7 +35,6 @@ const (
 	Journals       Name = "journals"
 	RedisCaches    Name = "redis-caches"
 	Checks         Name = "checks"
-	Shards         Name = "shards"
 
 	MountRequests Name = "mount-requests"
 	MountNodes    Name = "mount-nodes"
@@ -93,7 +92,6 @@ func table() []row {
 		{Copies, cache, 10},        // This covers what was read from open copies in stores.
 		{RedisCaches, cache, 20},   // This covers compiled scripts, idle interpreters and the keys that clients cache.
 		{Checks, cache, 10},        // This covers the working memory of running checks.
-		{Shards, cache, 25},        // This covers uploads on their way straight to shards. Without it they get replicas first.
 		// Forwarding covers batches that pass between replicas. Nothing waits for it: their senders go around a refusal.
 		{Forwarding, cache, 12},
 		// Journals covers the journals of mounts. They shrink at their checkpoints, for which their writers wait.

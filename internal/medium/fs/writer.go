@@ -265,7 +265,6 @@ type piece struct {
 	page, n int64
 	at      int64 // in the volume
 	fresh   bool  // the extents do not have it yet
-	upload  bool  // It is new in a file that has no name yet.
 }
 
 func (p *piece) bytes() []byte {
@@ -307,7 +306,7 @@ func (f *FS) writeOrSync(ctx context.Context, ins []*inode, maySync bool) (synce
 	var few [8]piece
 	pieces := few[:0]
 	flights := make([]flight, len(ins))
-	fresh, uploads := int64(0), int64(0)
+	fresh := int64(0)
 	for i, in := range ins {
 		in.mu.Lock()
 		flights[i].size, flights[i].small = in.size, f.small(in)
@@ -316,11 +315,7 @@ func (f *FS) writeOrSync(ctx context.Context, ins []*inode, maySync bool) (synce
 		for j := old; j < len(pieces); j++ {
 			if pieces[j].fresh {
 				fresh += pieces[j].n
-				pieces[j].upload = in.isUpload()
 			}
-		}
-		if in.isUpload() {
-			uploads += in.size
 		}
 		in.mu.Unlock()
 	}
@@ -336,7 +331,7 @@ func (f *FS) writeOrSync(ctx context.Context, ins []*inode, maySync bool) (synce
 		}
 	}
 	if err == nil {
-		err = storageError(f.sendAll(volume.Admitted(ctx), pieces, uploads))
+		err = storageError(f.send(volume.Admitted(ctx), pieces))
 	}
 	if errors.Is(err, atoll.ErrNoSpace) {
 		f.dirty.refused.Store(time.Now().Add(2 * f.opts.WriteDelay).UnixNano()) // it is tried again before

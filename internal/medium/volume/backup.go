@@ -277,7 +277,7 @@ func (j *job) quiet(ctx context.Context) error {
 	if j.v.uncertain.some.Load() { // since lockEvent looked; a replay would put it into the version
 		return errUncertain
 	}
-	return j.v.passDirect(ctx)
+	return nil
 }
 
 // raiseFences raises those of all volumes with pages in memory at one moment.

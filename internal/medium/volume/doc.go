@@ -72,8 +72,6 @@
 //	V11 A write or discard that failed and may be in the log makes its pages uncertain
 //	    until a checkpoint has passed it. Reads of them and events wait for that, and
 //	    discards of them are logged even where the map has holes.
-//	V12 The place of a page in a direct segment lies before the record of every later event,
-//	    and behind that of every earlier one.
 //
 // Admission, the reserves and waiting for reclaim follow E1 to E7 of docs/internals/space.md.
 //

@@ -36,11 +36,6 @@ func (v *Volume) recodeOnce(ctx context.Context) (did bool, err error) {
 	if err := v.prepareClasses(ctx); err != nil {
 		return false, err
 	}
-	if v.direct.m != nil && v.direct.m.MiscodedAfterMark() {
-		if err := v.checkpoint(ctx); err != nil {
-			return false, err
-		}
-	}
 	if list := v.store.Miscoded(1); len(list) > 0 {
 		return v.recompact(ctx, list)
 	}

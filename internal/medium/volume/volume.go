@@ -130,7 +130,6 @@ type Volume struct {
 
 	replayChecked atomic.Int64 // The seeks of a replay were last estimated then, in nanoseconds of the clock.
 
-	direct    directQueue
 	uncertain uncertainPages
 	external  Pages // If it is set, external replaces the map and the log.
 
@@ -195,7 +194,6 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.ckpt <- struct{}{}
 	}
 	if !o.ReadOnly && !o.passive {
-		v.startDirect()
 		v.pool.join(v)
 		v.wg.Go(v.checkpoints)
 		v.wg.Go(v.settler)

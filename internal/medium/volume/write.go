@@ -182,9 +182,6 @@ func (v *Volume) enterAll(ctx context.Context, g *gate, list []pageRange, era ui
 
 // writePages writes whole pages that lie in buf. The range is locked.
 func (v *Volume) writePages(ctx context.Context, p pageNo, buf *host.Buffer, data []byte, era uint64) error {
-	if done, err := v.writeDirect(ctx, p, buf, data, era); done || err != nil {
-		return err
-	}
 	if v.wb != nil {
 		return v.wb.add(ctx, p, buf, data, era)
 	}

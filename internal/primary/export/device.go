@@ -55,9 +55,6 @@ func (d device) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, 
 			return err
 		}
 		defer d.working.writers.end()
-		if d.working.handle.Import() != nil {
-			ctx = volume.Direct(ctx)
-		}
 	}
 	begun := time.Now()
 	err := d.Volume.Write(ctx, b, p, off, fua)

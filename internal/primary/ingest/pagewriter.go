@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
@@ -162,14 +161,6 @@ func resetTo(ctx context.Context, o *mediaset.Handle, number uint64) error {
 // WriteAt writes a copy of p. Quotas apply.
 func (w *PageWriter) WriteAt(ctx context.Context, p []byte, off int64) error {
 	return export.Of(w.o).Unthrottled().Write(ctx, nil, p, off, false)
-}
-
-// PrefersBulk reports whether many large calls of WriteBuffer at once would go straight to shards.
-func (w *PageWriter) PrefersBulk() bool { return w.o.Volume().TakesDirect() }
-
-// WriteBuffer is WriteAt without a copy, for pages that lie in b and do not change afterwards.
-func (w *PageWriter) WriteBuffer(ctx context.Context, b *host.Buffer, p []byte, off int64) error {
-	return export.Of(w.o).Unthrottled().Write(volume.Direct(ctx), b, p, off, false)
 }
 
 // Zero makes a range a hole.

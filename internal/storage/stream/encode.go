@@ -23,8 +23,6 @@ type Encoding struct {
 	// Read fills dst with the segment's blocks from b on. It is called by
 	// several goroutines at once.
 	Read func(ctx context.Context, b atoll.BlockNo, dst []byte) error
-	// Direct says that a client waits for these blocks. Like its other writes, they are not paced or read back.
-	Direct bool
 }
 
 // readBackPiece is how many bytes of a shard are read back at once.
@@ -186,7 +184,7 @@ func (w *encoding) write(ctx context.Context) error {
 		}
 	}
 	wg.Wait()
-	if err := context.Cause(ctx); err != nil || w.Direct {
+	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 	return w.readBack(ctx, int(w.Seg.Ordinal)%w.Shape.Batches())
@@ -262,7 +260,7 @@ func (w *encoding) send(b *codedBatch, i int) {
 		headers[k].Release()
 		b.vecs = append(b.vecs, vec)
 		a := &b.appends[k]
-		*a = wire.Append{Seg: w.Seg, Epoch: w.Epoch, Offset: at, Vec: vec, Done: b.done, Node: w.ids[k], Paced: !w.Direct}
+		*a = wire.Append{Seg: w.Seg, Epoch: w.Epoch, Offset: at, Vec: vec, Done: b.done, Node: w.ids[k], Paced: true}
 		w.nodes[k].Append(a)
 	}
 }

@@ -29,7 +29,6 @@ var formats = []struct{ title, file string }{
 	{"Media: coded segments", "internal/medium/encode.go"},
 	{"Media: compressed segments", "internal/medium/compressformat.go"},
 	{"Media: encryption", "internal/base/crypt/format.go"},
-	{"Media: links to direct segments", "internal/medium/directlink.go"},
 	{"Volumes: the map", "internal/medium/volume/format.go"},
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},
 	{"File systems: the index", "internal/medium/fs/format.go"},

@@ -39,9 +39,6 @@ func (w *world) run() {
 	if w.seed%5 == 3 {
 		w.plan.episodes = append(w.plan.episodes, (*world).streamToSlowDisks)
 	}
-	if w.seed%5 == 0 {
-		w.plan.episodes = append(w.plan.episodes, (*world).uploadToShards)
-	}
 	if w.seed%3 == 1 {
 		w.plan.episodes = append(w.plan.episodes, (*world).unpack)
 	}

@@ -161,12 +161,11 @@ type s3Connection struct {
 	bucket    string
 	transport *http.Transport
 	versions  map[int][]objectVersion
-	size      func(value int64) int
 }
 
 func dialS3(_ context.Context, at *machine, name string) (connection, error) {
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return at.net.Dial(ctx, addr) }
-	return s3Connection{at.w, strings.Replace(name, "@", "--at--", 1), &http.Transport{DialContext: dial}, map[int][]objectVersion{}, itemSize}, nil
+	return s3Connection{at.w, strings.Replace(name, "@", "--at--", 1), &http.Transport{DialContext: dial}, map[int][]objectVersion{}}, nil
 }
 
 func (c s3Connection) do(ctx context.Context, method, key string, body []byte) ([]byte, error) {
@@ -199,7 +198,7 @@ func (c s3Connection) read(ctx context.Context, key, _ int) ([]int64, error) {
 	if err != nil && bytes.Contains(data, []byte("<Code>NoSuchKey<")) {
 		return []int64{0}, nil
 	}
-	return []int64{decode(key, data, c.size)}, err
+	return []int64{decode(key, data, itemSize)}, err
 }
 
 func (c s3Connection) write(ctx context.Context, key, _ int, value int64) error {
@@ -208,7 +207,7 @@ func (c s3Connection) write(ctx context.Context, key, _ int, value int64) error 
 	}
 	method, body := http.MethodDelete, []byte(nil)
 	if value != 0 {
-		method, body = http.MethodPut, encode(key, value, c.size(value))
+		method, body = http.MethodPut, encode(key, value, itemSize(value))
 	}
 	_, id, err := c.send(ctx, method, strconv.Itoa(key), body)
 	if err == nil && id != "" {

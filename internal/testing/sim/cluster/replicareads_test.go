@@ -10,9 +10,6 @@ func (w *world) noteDataPaths() {
 			if f.GetName() == "atoll_append_chained_bytes_total" && f.Metric[0].Counter.GetValue() > 0 {
 				w.covered("chained write")
 			}
-			if f.GetName() == "atoll_medium_direct_bytes_total" && f.Metric[0].Counter.GetValue() > 0 {
-				w.covered("direct segment")
-			}
 			gateway, found := strings.CutSuffix(strings.TrimPrefix(f.GetName(), "atoll_"), "_replica_read_bytes_total")
 			if found && f.Metric[0].Counter.GetValue() > 0 {
 				w.covered("replica read")

@@ -17,7 +17,7 @@ const (
 
 var scripts = map[string]func(*world){
 	"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking, "locks": (*world).runLocks,
-	"compression": (*world).runCompression, "uploads": (*world).runUploads,
+	"compression": (*world).runCompression,
 }
 
 // runScript keeps a medium of each kind busy on three servers. One server loses power, and later all do.
