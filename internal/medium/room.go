@@ -137,7 +137,7 @@ func (m *Medium) Filled() (sum int64) {
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		switch st, lane, _ := s.get(); {
 		case st == stateGone, st == stateVirtual && s.removed:
-		case st != stateOpen || o < tails[lane].Ordinal:
+		case st != stateOpen || lane == catalog.Shards || o < tails[lane].Ordinal: // Shards have no lane with a tail.
 			sum += s.taken(usual).Bytes()
 		case o == tails[lane].Ordinal:
 			sum += tails[lane].Block.Bytes()
