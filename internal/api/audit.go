@@ -55,19 +55,26 @@ func (a Audit) Refused(ctx context.Context, why error) {
 	a.to.Noted(ctx, Call{What: inWords(a.method), Object: objectOf(a.request), Request: a.request, Err: why})
 }
 
-// Ended records an allowed call, unless it has certainly changed nothing. A client that hangs up must not get a
+// Ended records an authorized call, unless it was rejected as invalid. A client that hangs up must not get a
 // change without an event, so most failures have one too.
 func (a Audit) Ended(ctx context.Context, response any, err error) {
-	if a.Changes() && !changedNothing(err) {
+	switch {
+	case !a.Changes():
+	case errors.Is(err, atoll.ErrDenied):
+		a.Refused(ctx, atoll.ErrDenied) // A handler's own error may quote a secret.
+	case !changedNothing(a.method, err):
 		a.to.Noted(ctx, Call{What: inWords(a.method), Object: objectOf(a.request), Request: a.request, Response: response, Failed: err != nil})
 	}
 }
 
 // changedNothing reports whether an error rejects a request, as opposed to interrupting its work.
-func changedNothing(err error) bool {
+func changedNothing(method string, err error) bool {
 	rejections := []error{
-		atoll.ErrInvalid, atoll.ErrNotExist, atoll.ErrExist, atoll.ErrDenied, atoll.ErrBusy, atoll.ErrReadOnly,
+		atoll.ErrInvalid, atoll.ErrNotExist, atoll.ErrExist, atoll.ErrBusy, atoll.ErrReadOnly,
 		atoll.ErrTooLarge, atoll.ErrUnsupported, atoll.ErrVersion,
+	}
+	if method == "SetBucketRules" { // It has a single step. Others can meet a conflict after their first.
+		rejections = append(rejections, atoll.ErrConflict)
 	}
 	return slices.ContainsFunc(rejections, func(kind error) bool { return errors.Is(err, kind) })
 }
@@ -120,8 +127,8 @@ func objectOf(request any) string {
 
 type kindKey struct{}
 
-// NoteKind records the kind of a medium that the call in ctx has found. The call's event needs it
-// when the medium may be gone.
+// NoteKind records the kind of a medium or key that the call in ctx has found. The call's event needs it
+// when that may be gone.
 func NoteKind(ctx context.Context, name, kind string) {
 	if kinds, ok := ctx.Value(kindKey{}).(*sync.Map); ok {
 		kinds.LoadOrStore(name, kind)

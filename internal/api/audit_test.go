@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -45,7 +46,9 @@ func TestEveryChangeIsNoted(t *testing.T) {
 				{Caller{Name: "root", Root: true}, nil, nil, changes}, // Its header claims that a server has forwarded it.
 				{Caller{Name: "alice"}, nil, context.Canceled, changes},
 				{Caller{Name: "alice"}, nil, atoll.ErrNotExist, false},
+				{Caller{Name: "alice"}, nil, atoll.ErrConflict, changes && name != "SetBucketRules"},
 				{Caller{Name: "alice"}, atoll.ErrDenied, nil, true},
+				{Caller{Name: "alice"}, nil, atoll.ErrDenied, changes},
 				{Caller{Root: true, Member: "server"}, nil, nil, false},
 			} {
 				trail := &auditTrail{refusal: c.refusal}
@@ -57,7 +60,11 @@ func TestEveryChangeIsNoted(t *testing.T) {
 					request.Header().Set(headerForwarded, "1")
 				}
 				_, _ = call(WithCaller(t.Context(), c.who), request) // The error is that of the case.
-				if (len(trail.calls) == 1) != c.noted || c.noted && (trail.calls[0].What != inWords(name) || trail.calls[0].Failed != (c.result != nil)) {
+				refused := c.refusal != nil || errors.Is(c.result, atoll.ErrDenied)
+				right := func(got Call) bool {
+					return got.What == inWords(name) && (got.Err != nil) == refused && got.Failed == (c.result != nil && !refused)
+				}
+				if (len(trail.calls) == 1) != c.noted || c.noted && !right(trail.calls[0]) {
 					t.Errorf("%s, %+v: noted %+v", name, c, trail.calls)
 				}
 			}

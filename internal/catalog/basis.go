@@ -54,10 +54,11 @@ func basisOf(key string) Basis {
 }
 
 // ReadFacts reads each record of some bases once. It leaves out a basis with a record that cannot be decoded.
+// With an error, it returns the bases that it had read completely by then.
 func (c *Catalog) ReadFacts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
 	records, err := c.readParts(ctx, bases)
 	if err != nil {
-		return nil, fmt.Errorf("read the records on which %d rights rest: %w", len(bases), err)
+		err = fmt.Errorf("read the records on which %d rights rest: %w", len(bases), err)
 	}
 	out := make(map[Basis]Facts, len(bases))
 	for _, b := range bases {
@@ -69,13 +70,11 @@ func (c *Catalog) ReadFacts(ctx context.Context, bases []Basis) (map[Basis]Facts
 			out[b] = Facts{user.User, medium.Medium, key.AccessKey}
 		}
 	}
-	return out, nil
+	return out, err
 }
 
-// readParts returns the Facts of those parts of some bases that can be decoded.
+// readParts returns the Facts of those parts of some bases that can be decoded. It stops at the first read that fails.
 func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
-	ctx, done := bound(ctx)
-	defer done()
 	wanted := map[string]Basis{}
 	for _, b := range bases {
 		for _, part := range b.Parts() {
@@ -86,9 +85,11 @@ func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts
 	}
 	records := map[Basis]Facts{{}: {}}
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(wanted)), maxTxnOps) {
-		got, err := c.read(ctx, keys...)
+		limited, done := bound(ctx) // One deadline for all would limit the number of records.
+		got, err := c.read(limited, keys...)
+		done()
 		if err != nil {
-			return nil, err
+			return records, err
 		}
 		for i, stored := range got {
 			if f, err := c.decodePart(wanted[keys[i]], stored); err == nil {

@@ -2,7 +2,11 @@ package catalog
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog/kv"
@@ -44,6 +48,37 @@ func TestRemoveUserOutlastsAConcurrentChange(t *testing.T) {
 	}
 	_, err := c.User(t.Context(), "anna")
 	wantErr(t, err, atoll.ErrNotExist)
+}
+
+// slowReadsKV delays each read of a full chunk, and never answers one that has the key stuck.
+type slowReadsKV struct {
+	KV
+	stuck string
+}
+
+func (s slowReadsKV) Txn(ctx context.Context, t Txn) (TxnResult, error) {
+	if slices.Contains(t.Read, s.stuck) {
+		<-ctx.Done()
+		return TxnResult{}, atoll.ErrTimeout
+	}
+	if len(t.Read) == maxTxnOps {
+		time.Sleep(atoll.RequestTimeout / 50)
+	}
+	return s.KV.Txn(ctx, t)
+}
+
+func TestSlowCatalogYieldsTheFactsThatItHasRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		last := Basis{User: "zoe"}
+		c, _ := openWithUser(t, func(store KV) KV { return slowReadsKV{store, last.key()} })
+		bases := []Basis{last}
+		for i := range 60 * maxTxnOps {
+			bases = append(bases, Basis{User: fmt.Sprint("u", i)})
+		}
+		if facts, err := c.ReadFacts(t.Context(), bases); err == nil || len(facts) != len(bases)-1 {
+			t.Errorf("%d of %d bases are read: %v", len(facts), len(bases), err)
+		}
+	})
 }
 
 func TestBasesAreReadAndWatched(t *testing.T) {

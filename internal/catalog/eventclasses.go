@@ -57,8 +57,12 @@ func (e *Event) Source() EventSource {
 		}
 		return EventSource{Actor: e.Actor}
 	}
-	verb, _, _ := strings.Cut(e.Text, " ")
-	return EventSource{e.Actor, verb}
+	if e.Topic != "" {
+		return EventSource{e.Actor, e.Topic}
+	}
+	// Later words may be names, of which a client could make any number of sources.
+	words := strings.SplitN(e.Text, " ", 3)
+	return EventSource{e.Actor, strings.Join(words[:min(len(words), 2)], " ")}
 }
 
 // surplusEvents returns the indexes of the events that exceed the limit of their class, in ascending order. The

@@ -8,6 +8,23 @@ import (
 	"time"
 )
 
+func TestRoutineChangesSpareThoseWithTheSameVerb(t *testing.T) {
+	for _, pair := range [][2]Event{
+		{{Text: "make user an administrator"}, {Text: "make directory"}},
+		{{Text: "make bucket public"}, {Text: "make an object public by its ACL in bucket"}},
+		{{Text: "delete volume permanently"}, {Text: "delete version 7 of volume"}},
+		{{Text: "move volume to the trash", Topic: "move to trash"}, {Text: "move volume", Topic: "move volume"}},
+	} {
+		events := append([]Event{pair[0]}, slices.Repeat(pair[1:], 10)...)
+		for i := range events {
+			events[i].Actor = Root
+		}
+		if surplus := surplusEvents(events, 5); len(surplus) != 6 || surplus[0] == 0 {
+			t.Errorf("%q, then %q: the events %v go", pair[0].Text, pair[1].Text, surplus)
+		}
+	}
+}
+
 func TestFloodsDisplaceOnlyThemselves(t *testing.T) {
 	const keep = 10
 	c, at := catalogAtLevel(t, Level), time.Now()

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -48,7 +49,9 @@ func TestEveryChangeBecomesAnEvent(t *testing.T) {
 				if name := string(m.Name()); api.Audited(name) && !slices.Contains(idle, name) {
 					ctx, audit := api.BeginAudit(api.WithOrigin(t.Context(), api.Origin{User: "alice", Address: name}), s.control, empty(m.Input()))
 					audit.Ended(ctx, empty(m.Output()), nil)
-					missing = append(missing, name)
+					missing = append(missing, name, "failed "+name)
+					ctx = api.WithOrigin(ctx, api.Origin{User: "alice", Address: "failed " + name})
+					audit.Ended(ctx, nil, context.Canceled)
 				}
 			}
 		}
@@ -135,6 +138,29 @@ func TestEventsSayHowRightsChange(t *testing.T) {
 		}
 		clienttest.NoError(t, backup.Close())
 		want("backup cluster", "")
+
+		for text, request := range map[string]any{
+			"make user an administrator":     &atollv1.UpdateUserRequest{Name: "x", Admin: new(true)},
+			"grant write access to user bob": &atollv1.SetGrantRequest{Path: "x", User: "bob", Access: "write"},
+			"change owner to bob":            &atollv1.ChangeOwnerRequest{Path: "x", Owner: "bob"},
+			"delete medium permanently":      &atollv1.DeleteVolumeRequest{Name: "x", Now: true},
+			"revoke access key":              &atollv1.RevokeAccessKeyRequest{Id: "x"},
+			"revoke token":                   &atollv1.RevokeTokenRequest{Id: secret},
+		} {
+			interrupted, audit := api.BeginAudit(api.WithOrigin(ctx, api.Origin{User: "root", Address: api.LocalAddress}), primary.control, request)
+			object := "x"
+			switch request.(type) {
+			case *atollv1.RevokeAccessKeyRequest:
+				api.NoteKind(interrupted, object, "access key")
+			case *atollv1.RevokeTokenRequest:
+				object = ""
+			}
+			audit.Ended(interrupted, nil, context.Canceled)
+			want(text+" failed, and may have taken effect", object)
+		}
+		if e := clienttest.WantEvent(t, primary, "make user an administrator", "alice", "root"); e.Topic != "update user" {
+			t.Errorf("%+v has the wrong topic", e)
+		}
 
 		// A stopping server records its last changes.
 		ok(root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "carol"}))

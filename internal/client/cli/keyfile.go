@@ -33,6 +33,8 @@ type savedKey struct {
 	verbatim bool   // A server has written the file, so the key is as clients send it.
 	expands  bool   // A shell would replace a part of the ID or the secret.
 	encoded  bool   // The secret is in base64.
+
+	quotedID, quotedSecret bool // The value stood in single quotes, where no shell or Compose replaces a variable.
 }
 
 // field returns the field that a name such as AWS_ACCESS_KEY_ID, secretKey or "Access key ID" stands for, or nil.
@@ -256,7 +258,12 @@ func keysInSettings(text string) (keys []savedKey) {
 		value := textfile.Value(line[end+1:])
 		keys[i].set(name, value)
 		field, _ = keys[i].field(name)
-		literal := inSection || strings.HasPrefix(strings.TrimSpace(line[end+1:]), "'")
+		quoted := strings.HasPrefix(strings.TrimSpace(line[end+1:]), "'")
+		if quoted && line[end] == '=' && line[0] != '-' { // In YAML, Compose replaces variables whatever the quotes.
+			keys[i].quotedID = keys[i].quotedID || field == &keys[i].id
+			keys[i].quotedSecret = keys[i].quotedSecret || field == &keys[i].secret
+		}
+		literal := inSection || quoted
 		if (field == &keys[i].id || field == &keys[i].secret) && !literal && expansion.MatchString(value) {
 			keys[i].expands = true
 		}

@@ -16,7 +16,9 @@ import (
 var (
 	// reference matches what stands for a secret in any kind of file: a variable, a command, a template, a placeholder
 	// or an entry of a secret manager.
-	reference = regexp.MustCompile("^(" + `\$[{(].*|\$(env:)?[A-Z_][A-Z0-9_]*|%[A-Za-z_]\w*%|.*\{\{.*\}\}.*|<[\w -]+>|ENC\[.*|op://.*|!(vault|secret) .*` + "|`.*`)$")
+	reference = regexp.MustCompile("^(" + `\$[{(].*|\$env:[A-Z_][A-Z0-9_]*|%[A-Za-z_]\w*%|.*\{\{.*\}\}.*|<[\w -]+>|ENC\[.*|op://.*|!(vault|secret) .*` + "|`.*`)$")
+	// bareVariable matches a reference that a real secret can resemble.
+	bareVariable = regexp.MustCompile(`^\$[A-Z_][A-Z0-9_]*$`)
 	// expansion matches what a shell or Compose would replace.
 	expansion = regexp.MustCompile(`\$[A-Za-z_{($]`)
 	// secretKind matches the kind of a Kubernetes Secret, in YAML and in JSON.
@@ -41,6 +43,8 @@ func (k *savedKey) checkLiteral() error {
 		return errors.New("the key's secret is a variable, a command or a placeholder; put its value there")
 	case reference.MatchString(k.id):
 		return errors.New("the key's ID is a variable, a command or a placeholder; put its value there")
+	case !k.quotedSecret && bareVariable.MatchString(k.secret), !k.quotedID && bareVariable.MatchString(k.id):
+		return errors.New(`the key looks like a variable; put its value there, or write NAME='VALUE' if it really begins with "$"`)
 	case k.expands:
 		return errors.New(`the key has a "$" that may begin a variable; put the variable's value there, or the key in single quotes`)
 	}

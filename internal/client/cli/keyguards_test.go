@@ -40,8 +40,11 @@ func TestDisabledKeysAreNotRevived(t *testing.T) {
 func TestOnlyLiteralSecretsAreImported(t *testing.T) {
 	const user = "MINIO_ROOT_USER=shop\nMINIO_ROOT_PASSWORD="
 	files := map[string]string{
-		user + "'pa$word'": "shop pa$word expires:false",
-		user + "abcd1234":  "shop abcd1234 expires:false",
+		user + "'pa$word'":    "shop pa$word expires:false",
+		user + "'$ECRET2024'": "shop $ECRET2024 expires:false",
+		"MINIO_ROOT_USER: shop\nMINIO_ROOT_PASSWORD: '$PASSWORD'":   "variable",
+		"[a]\naccess_key_id = shop\nsecret_access_key = $ECRET2024": "NAME='VALUE'",
+		user + "abcd1234": "shop abcd1234 expires:false",
 		"[a]\naccess_key_id = shop\nsecret_access_key = pa$word":                           "shop pa$word expires:false",
 		"MINIO_ROOT_USER=$USER\nMINIO_ROOT_PASSWORD=hidden":                                "variable",
 		"kind: Secret\nstringData:\n  accesskey: shop\n  secretkey: s3cr3t-word\n":         "shop s3cr3t-word expires:false",

@@ -22,7 +22,9 @@ func (a *App) clusterResume() *cobra.Command {
 the trash and lifecycle rules delete nothing, while new versions and copies go
 on. Correct the settings, and then run this command.
 
-It lists the users, grants, access keys and public buckets, for you to check.
+Run it with --dry-run first, and check the users, grants, access keys,
+certificates and public buckets that it lists. That list ends with the pause.
+
 It lists what the present settings do not keep, and asks if there is anything.
 Each rule or schedule deletes its part by the end of its next run. Status then
 stops reporting the restore.`,
@@ -32,7 +34,7 @@ stops reporting the restore.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.resumeDeletion(ctx, c, dryRun, yes) })
 		},
 	}
-	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list what would be deleted")
+	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list the access and what would be deleted")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	return cmd
 }

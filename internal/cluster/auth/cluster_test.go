@@ -103,6 +103,10 @@ func TestGrantedCloneHidesItsParent(t *testing.T) {
 		if !seesParent(x.bob) {
 			t.Error("Bob does not see a parent that he may read")
 		}
+		x.ok(x.root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "hers/disk", Owner: "root"}))
+		if !seesParent(x.alice) {
+			t.Error("the clone's owner does not see its parent")
+		}
 	})
 }
 
@@ -160,6 +164,23 @@ func TestWebDAVLockEndsWithItsGrant(t *testing.T) {
 		}
 		if got := status("carol", "PUT", "hers", ""); got != 423 {
 			t.Errorf("Alice's lock has ended with Bob's: status %d", got)
+		}
+	})
+}
+
+func TestRejectedRemovalOfAUserRevokesNothing(t *testing.T) {
+	withTeam(t, func(t *testing.T, x team) {
+		ctx, cat := t.Context(), x.s.Env().Catalog
+		x.ok(x.root.Users.CertifyUser(ctx, &atollv1.CertifyUserRequest{Name: "root"}))
+		x.ok(x.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "site", Kind: "fs", Owner: "unlisted"}))
+		key, err := x.root.S3.CreateAccessKey(ctx, &atollv1.CreateAccessKeyRequest{Bucket: "site"})
+		clienttest.NoError(t, err)
+		for name, want := range map[string]error{"root": atoll.ErrInvalid, "unlisted": atoll.ErrNotExist} {
+			clienttest.WantError(t, clienttest.ErrorOf(x.root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: name})), want)
+		}
+		x.ok(cat.AccessKey(ctx, key.Key.Id))
+		if c, is := cat.State().Certificates["user/root"]; !is || !c.Valid() {
+			t.Errorf("root's certificate is %+v", c)
 		}
 	})
 }

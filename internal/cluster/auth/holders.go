@@ -36,6 +36,7 @@ type group struct {
 	basis   catalog.Basis
 	holders list.List // Its elements are *holder.
 	stale   bool      // The next review must check the group.
+	expires time.Time // Its access key expires then, if ever. No watch reports that.
 }
 
 // holders reviews all rights that are held at a server (AU1 to AU4). Up to sweep groups, each review reads the records
@@ -154,11 +155,13 @@ type visit struct {
 func (all *holders) due() (visits []visit) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+	now := time.Now()
 	reported := func(part catalog.Basis) bool { return part != catalog.Basis{} && all.changed[part] }
 	for i, place := 0, all.queue.Front(); place != nil; i, place = i+1, place.Next() {
 		g := place.Value.(*group)
 		parts := g.basis.Parts()
-		if i >= all.sweep && all.changed != nil && !g.stale && !slices.ContainsFunc(parts[:], reported) {
+		expired := !g.expires.IsZero() && !now.Before(g.expires)
+		if i >= all.sweep && all.changed != nil && !g.stale && !expired && !slices.ContainsFunc(parts[:], reported) {
 			continue
 		}
 		v := visit{g, make([]*list.Element, 0, g.holders.Len())}
@@ -184,13 +187,16 @@ func (all *holders) review(ctx context.Context) (ends []func()) {
 	for i, v := range visits {
 		bases[i] = v.basis
 	}
-	facts, err := all.records.ReadFacts(ctx, bases)
+	facts, _ := all.records.ReadFacts(ctx, bases) // The health monitor reports a catalog that fails.
 	for _, v := range visits {
 		f, known := facts[v.basis]
-		if err != nil || !known { // The next review retries, and the health monitor reports the catalog (AU3).
-			all.mu.Lock()
-			v.stale = true
-			all.mu.Unlock()
+		all.mu.Lock()
+		v.stale = v.stale || !known
+		if f.AccessKey != nil {
+			v.expires = f.AccessKey.Expires
+		}
+		all.mu.Unlock()
+		if !known { // The next review retries (AU3).
 			continue
 		}
 		for _, member := range v.members {

@@ -9,17 +9,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // fakeRecords is a catalog of users.
 type fakeRecords struct {
-	mu        sync.Mutex
-	users     map[string]catalog.User
-	err       error
-	afterRead func()
-	read      int                 // read counts the bases that were read.
-	changed   func(catalog.Basis) // changed is nil without a watch.
+	mu         sync.Mutex
+	users      map[string]catalog.User
+	keys       map[string]*catalog.AccessKey
+	unreadable string // A read that names this user fails, and leaves it out.
+	err        error
+	afterRead  func()
+	read       int                 // read counts the bases that were read.
+	changed    func(catalog.Basis) // changed is nil without a watch.
 }
 
 func (f *fakeRecords) ReadFacts(_ context.Context, bases []catalog.Basis) (map[catalog.Basis]catalog.Facts, error) {
@@ -27,8 +30,16 @@ func (f *fakeRecords) ReadFacts(_ context.Context, bases []catalog.Basis) (map[c
 	defer f.mu.Unlock()
 	f.read += len(bases)
 	out := map[catalog.Basis]catalog.Facts{}
+	if f.err != nil {
+		return nil, f.err
+	}
+	var err error
 	for _, b := range bases {
-		out[b] = catalog.Facts{}
+		if b.User != "" && b.User == f.unreadable {
+			err = atoll.ErrTimeout
+			continue
+		}
+		out[b] = catalog.Facts{AccessKey: f.keys[b.AccessKey]}
 		if u, ok := f.users[b.User]; ok {
 			out[b] = catalog.Facts{User: &u}
 		}
@@ -36,7 +47,7 @@ func (f *fakeRecords) ReadFacts(_ context.Context, bases []catalog.Basis) (map[c
 	if f.afterRead != nil {
 		f.afterRead()
 	}
-	return out, f.err
+	return out, err
 }
 
 func (f *fakeRecords) WatchBases(ctx context.Context, begun func(), changed func(catalog.Basis)) error {
@@ -106,6 +117,43 @@ func TestHolderEndsOnceUnlessReleased(t *testing.T) {
 	if ended != [2]int{0, 1} || s.holders.countGroups() != 0 {
 		t.Errorf("the holders have ended %v times, and %d groups remain", ended, s.holders.countGroups())
 	}
+}
+
+// This is AU3.
+func TestReviewJudgesWhatItCouldRead(t *testing.T) {
+	s, cat := newReviewed()
+	var ended string
+	for _, name := range []string{"a", "b"} {
+		s.Hold(LoginRight(catalog.User{Name: name}), func() { ended += name })
+	}
+	for _, step := range [][2]string{{"a", "b"}, {"", "ba"}} {
+		cat.unreadable = step[0]
+		if reviewNow(t, s); ended != step[1] {
+			t.Errorf("the holders %q have ended, want %q", ended, step[1])
+		}
+	}
+}
+
+func TestExpiryNeedsNoReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, cat := newReviewed()
+		s.holders.sweep, s.holders.changed = 0, map[catalog.Basis]bool{} // No group gets a turn.
+		key := &catalog.AccessKey{Expires: time.Now().Add(time.Minute)}
+		cat.keys = map[string]*catalog.AccessKey{"K": key}
+		var cause error
+		s.HoldWhile(catalog.Basis{AccessKey: "K"}, func(f catalog.Facts) error {
+			if f.AccessKey.Expired(time.Now()) {
+				return atoll.ErrDenied
+			}
+			return nil
+		}, func(err error) { cause = err })
+		reviewNow(t, s)
+		reviewNow(t, s)
+		time.Sleep(time.Minute)
+		if reviewNow(t, s); cause == nil || cat.read != 2 {
+			t.Errorf("after %d reads, the holder has ended with %v", cat.read, cause)
+		}
+	})
 }
 
 // With many holders a review reads a bounded part, and still misses no change (AU1, AU4).

@@ -100,6 +100,7 @@ type transfer struct {
 	exact     bool // The copies have no ACL that their originals lack, as after a move or a restore.
 	restoring bool
 	private   bool // The restored file replaces an object that is not public by its ACL.
+	public    bool // It replaces one that is.
 	source    source
 	made      map[uint64]uint64 // copies of files with several names
 }

@@ -64,6 +64,8 @@ type Gateway struct {
 	CopyLabel func(string) string
 	// Note, if set, records an event about a file system. The text names no paths, since viewers read it.
 	Note func(ctx context.Context, name, text string)
+	// Count, if set, is Note for what a request may do to many files.
+	Count func(ctx context.Context, name, text string)
 
 	b      Backend
 	log    *slog.Logger

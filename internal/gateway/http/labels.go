@@ -29,20 +29,25 @@ func (t *transfer) label(ino uint64, o fs.Object) error {
 	if !t.labels || ino == fs.Root {
 		return nil
 	}
-	if (!t.restoring || t.private) && t.from.CopyLabel != nil {
+	switch {
+	case t.from.CopyLabel == nil:
+	case !t.restoring || t.private:
 		o.Label = t.from.CopyLabel(o.Label)
+	case !t.public && t.from.Count != nil && t.from.CopyLabel(o.Label) != o.Label: // A deleted object returns with its ACL.
+		t.from.Count(t.from.ctx, t.from.medium(), "make an object public by a restore in bucket")
 	}
 	return t.to.c.RestoreObject(ino, o)
 }
 
 // keepPrivate has the next file that is restored stay private, if the one that it replaces is. Call done afterwards.
 func (t *transfer) keepPrivate(current place) (done func()) {
-	was := t.private
+	private, public := t.private, t.public
 	if t.restoring && current.got && !current.attr.IsDir() && t.from.CopyLabel != nil {
 		o, err := t.to.c.Object(current.attr.Ino)
 		t.private = err != nil || t.from.CopyLabel(o.Label) == o.Label
+		t.public = !t.private
 	}
-	return func() { t.private = was }
+	return func() { t.private, t.public = private, public }
 }
 
 // dirAttributes gives a directory the attributes and the label of a. It becomes implicit only if it is prunable.

@@ -42,7 +42,10 @@ type Rules struct {
 
 func (q *request) configure(status int, change func(*Rules)) error {
 	q.committed, q.described = true, true
-	err := q.Backend.Configure(q.withOrigin(), q.bucket, change)
+	err := q.Backend.Configure(q.withOrigin(), q.bucket, func(r *Rules) error {
+		change(r)
+		return nil
+	})
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = errNoSuchBucket
 	}

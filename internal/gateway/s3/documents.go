@@ -40,20 +40,19 @@ func (g *Gateway) SetDocument(ctx context.Context, b Bucket, part Part, text, re
 		method = http.MethodDelete
 	}
 	conditional := *g
-	conditional.Backend = ifUnchanged{g.Backend, func(change func(*Rules)) error {
-		var refusal error
-		err := g.Backend.Configure(ctx, b, func(current *Rules) { // Unlike the operation's context, ctx names the caller.
+	conditional.Backend = ifUnchanged{g.Backend, func(change func(*Rules) error) error {
+		return g.Backend.Configure(ctx, b, func(current *Rules) error { // Unlike the operation's context, ctx names the caller.
 			now := b
 			now.Rules = current
-			var found string
-			if _, found, refusal = g.Document(ctx, now, part); refusal == nil && found != revision {
-				refusal = fmt.Errorf("the %s of bucket %q has changed since it was read: %w", part, b.Name, atoll.ErrConflict)
+			_, found, err := g.Document(ctx, now, part)
+			if err != nil {
+				return err
 			}
-			if refusal == nil {
-				change(current)
+			if found != revision {
+				return fmt.Errorf("the %s of bucket %q has changed since it was read: %w", part, b.Name, atoll.ErrConflict)
 			}
+			return change(current)
 		})
-		return errors.Join(err, refusal)
 	}}
 	_, err := conditional.runOnRecord(ctx, b, method, part, text)
 	return withKind(err)
@@ -62,11 +61,11 @@ func (g *Gateway) SetDocument(ctx context.Context, b Bucket, part Part, text, re
 // ifUnchanged is a Backend that leaves every change of rules to a function.
 type ifUnchanged struct {
 	Backend
-	configure func(change func(*Rules)) error
+	configure func(change func(*Rules) error) error
 }
 
 // Configure implements Backend.
-func (b ifUnchanged) Configure(_ context.Context, _ Bucket, change func(*Rules)) error {
+func (b ifUnchanged) Configure(_ context.Context, _ Bucket, change func(*Rules) error) error {
 	return b.configure(change)
 }
 

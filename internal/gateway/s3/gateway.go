@@ -82,8 +82,8 @@ type Backend interface {
 	Find(ctx context.Context, name string) (Bucket, error)
 	// Create makes a bucket for a key's user. It returns ErrExist if the name is taken.
 	Create(ctx context.Context, key *Key, name string) error
-	// Configure changes a bucket's rules. When it returns, every server follows the new ones.
-	Configure(ctx context.Context, b Bucket, change func(*Rules)) error
+	// Configure changes a bucket's rules. When it returns, every server follows the new ones. An error of change calls it off.
+	Configure(ctx context.Context, b Bucket, change func(*Rules) error) error
 	// Open opens a bucket for a key's user, or for its owner if key is nil. ErrUnavailable asks for a retry.
 	Open(ctx context.Context, key *Key, b Bucket, write bool) (Visit, error)
 }

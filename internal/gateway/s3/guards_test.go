@@ -59,9 +59,8 @@ func (g *guarded) Find(_ context.Context, name string) (Bucket, error) {
 	return Bucket{Name: name, Owner: name, Rules: &g.rules}, nil
 }
 
-func (g *guarded) Configure(_ context.Context, _ Bucket, change func(*Rules)) error {
-	change(&g.rules)
-	return nil
+func (g *guarded) Configure(_ context.Context, _ Bucket, change func(*Rules) error) error {
+	return change(&g.rules)
 }
 
 func (g *guarded) Open(context.Context, *Key, Bucket, bool) (Visit, error) {

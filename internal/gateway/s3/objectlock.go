@@ -67,7 +67,10 @@ func (q *request) reconcileLock() (err error) {
 }
 
 func (q *request) setLockFlag(ctx context.Context, on bool) error {
-	return q.Backend.Configure(ctx, q.bucket, func(r *Rules) { r.ObjectLock = on })
+	return q.Backend.Configure(ctx, q.bucket, func(r *Rules) error {
+		r.ObjectLock = on
+		return nil
+	})
 }
 
 // asksForObjectLock reports whether a CreateBucket does.

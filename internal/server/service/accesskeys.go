@@ -131,22 +131,22 @@ func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKe
 		err = api.WithHint(err, `"atoll s3 key ls" lists those that exist`)
 	}
 	if err == nil {
+		api.NoteKind(ctx, k.ID, "access key")
 		err = b.cat.RemoveAccessKey(ctx, k.ID)
-	}
-	if err == nil {
-		err = retry.Sleep(ctx, atoll.S3RevokeWait)
 	}
 	if err != nil {
 		return nil, err
 	}
+	outlastS3Caches(ctx)
 	return accessKeyMessage(k), nil
 }
 
+// outlastS3Caches waits until no S3 gateway has a key, user or bucket from before a change. A caller who leaves
+// meanwhile does not make that change fail.
+func outlastS3Caches(ctx context.Context) { _ = retry.Sleep(ctx, atoll.S3RevokeWait) }
+
 // revokeAccessKeysOf revokes the keys of a user who is about to be removed, and those for that user's buckets.
 func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
-	if user == catalog.Root { // The removal is refused.
-		return nil
-	}
 	keys, err := b.cat.AccessKeys(ctx)
 	wait := time.Duration(0)
 	for i := 0; i < len(keys) && err == nil; i++ {

@@ -18,8 +18,8 @@ import (
 
 // Noted implements api.Backend. It records the events of a call that changed something, or that was refused.
 func (b *Backend) Noted(ctx context.Context, c api.Call) {
-	for _, e := range b.eventsOf(ctx, withoutSecret(c)) {
-		e.Actor = c.Peer
+	for _, e := range b.eventsOf(ctx, withoutSecret(ctx, c)) {
+		e.Actor, e.Topic = c.Peer, c.What
 		b.note(ctx, e)
 	}
 }
@@ -44,8 +44,33 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		return nil
 	}
 	if c.Failed { // The error is left out, since it may quote a secret.
-		return []catalog.Event{{Kind: "call", Text: c.What + " failed, and may have taken effect", Object: c.Object}}
+		e := b.attemptEvent(ctx, c)
+		e.Text += " failed, and may have taken effect"
+		return []catalog.Event{e}
 	}
+	return b.changeEvents(ctx, c)
+}
+
+// attemptEvent says what a call without a response has asked for.
+func (b *Backend) attemptEvent(ctx context.Context, c api.Call) catalog.Event {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel() // The catalog may be what has failed, so no lookup waits for it.
+	switch q := c.Request.(type) {
+	case *atollv1.SetGrantRequest:
+		return grantEvent(&atollv1.Grant{Path: q.Path, User: q.User, Access: q.Access})
+	case *atollv1.DeleteVolumeRequest:
+		return b.mediumEvent(ctx, q.Name, "delete {kind}"+either(q.Now, " permanently", ""))
+	case *atollv1.RenameRequest, *atollv1.MoveToTrashRequest, *atollv1.CloneVersionRequest, *atollv1.SetPropertiesRequest,
+		*atollv1.SetScheduleRequest, *atollv1.SetQuotaRequest, *atollv1.DeleteVersionRequest, *atollv1.UpdateVersionRequest,
+		*atollv1.SetNodeRequest, *atollv1.DrainHostRequest, *atollv1.PruneRemoteRequest: // Their one event needs no response.
+		return b.changeEvents(ctx, c)[0]
+	}
+	text, object := describeRightsCall(c)
+	return catalog.Event{Kind: "call", Text: text, Object: object}
+}
+
+// changeEvents is eventsOf for a call that has succeeded.
+func (b *Backend) changeEvents(ctx context.Context, c api.Call) []catalog.Event {
 	c.What, c.Object = describeRightsCall(c)
 	switch q := c.Request.(type) {
 	case *atollv1.PurgeTrashRequest: // PurgeTrash records each medium as it deletes it.
@@ -191,7 +216,7 @@ func describeVersionCall(c api.Call) (spec, text string) {
 		if r.GetSaved() != nil {
 			before = "saved as version " + versionLabel(r.Saved)
 		}
-		return actual(r.GetVersion()), "restore {kind} to version {version} (previous state " + before + ")"
+		return actual(r.GetVersion()), "restore {kind} to version {version} (previous state " + before + ")" + summarizeExposed(r.GetExposed())
 	case *atollv1.UpdateVersionRequest:
 		v := response[atollv1.Version](c)
 		var verbs []string

@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -19,7 +20,10 @@ func describeRightsCall(c api.Call) (text, object string) {
 		return cmp.Or(describeUserUpdate(q), c.What), c.Object
 	case *atollv1.CreateAccessKeyRequest:
 		key := response[atollv1.CreateAccessKeyResponse](c).GetKey()
-		text = either(q.ImportId != "", "import", "create") + " access key of user " + key.GetUser()
+		text = either(q.ImportId != "", "import", "create") + " access key"
+		if user := cmp.Or(key.GetUser(), q.User); user != "" {
+			text += " of user " + user
+		}
 		if q.ReadOnly {
 			text += ", read-only"
 		}
@@ -72,12 +76,12 @@ func describeSetting(q *atollv1.SetConfigRequest) string {
 }
 
 // withoutSecret clears a call's object if a secret may stand in its place.
-func withoutSecret(c api.Call) api.Call {
+func withoutSecret(ctx context.Context, c api.Call) api.Call {
 	switch c.Request.(type) {
 	case *atollv1.RevokeTokenRequest: // It accepts a whole token. The call's own event has the ID.
 		c.Object = ""
-	case *atollv1.RevokeAccessKeyRequest: // Only its success shows that the ID is one.
-		if c.Err != nil || c.Failed {
+	case *atollv1.RevokeAccessKeyRequest: // Only a key that was found shows that the ID is one.
+		if (c.Err != nil || c.Failed) && api.NotedKind(ctx, c.Object) == "" {
 			c.Object = ""
 		}
 	}

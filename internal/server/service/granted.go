@@ -45,13 +45,13 @@ func (r rights) accessTo(ctx context.Context, path, id, owner string) (string, e
 }
 
 func (r rights) markVolume(ctx context.Context, v *atollv1.Volume) (err error) {
-	if v.Granted, err = r.accessTo(ctx, v.Name, v.Id, v.Owner); err != nil || v.Parent == "" {
+	if v.Granted, err = r.accessTo(ctx, v.Name, v.Id, v.Owner); err != nil || v.Granted == "" || v.Parent == "" {
 		return err
 	}
 	return r.hideParent(ctx, v)
 }
 
-// hideParent names a clone's parent by its ID, as lists do, unless the user may read the parent.
+// hideParent names a granted clone's parent by its ID, as lists do, unless the user may read the parent.
 func (r rights) hideParent(ctx context.Context, v *atollv1.Volume) error {
 	id, err := atoll.ParseMediumID(v.Id)
 	if err != nil {

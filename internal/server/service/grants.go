@@ -10,7 +10,6 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 )
@@ -42,8 +41,7 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 	if err != nil {
 		return nil, err
 	}
-	// Access keys are cached with their user's grants. The change needs its event even if the caller leaves now.
-	_ = retry.Sleep(ctx, atoll.S3RevokeWait)
+	outlastS3Caches(ctx) // Access keys are cached with their user's grants.
 	return out, nil
 }
 
@@ -213,15 +211,6 @@ func (b *Backend) withdrawIfEmpty(ctx context.Context, path string) error {
 		return fmt.Errorf("remove directory %q: it is not empty: %w", path, atoll.ErrBusy)
 	}
 	return b.withdrawGrants(ctx, catalog.Grant{Directory: path}.SameTarget)
-}
-
-// withdrawGrantsOf withdraws the grants that a user who is about to be removed has given.
-func (b *Backend) withdrawGrantsOf(ctx context.Context, owner string) error {
-	_, err := b.cat.User(ctx, owner)
-	if err != nil || owner == catalog.Root { // The removal is refused.
-		return unlessMissing(err)
-	}
-	return b.withdrawGrants(ctx, func(g catalog.Grant) bool { return g.Owner == owner })
 }
 
 // grantEvent is the event of a call that has set a grant.

@@ -271,6 +271,9 @@ func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest
 	if err != nil {
 		return nil, err
 	}
+	if settings.IsBucket(m) {
+		defer outlastS3Caches(ctx)
+	}
 	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
 }
 

@@ -3,7 +3,9 @@ package service
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -20,6 +22,8 @@ const (
 	maxAccessLines = 1000
 	// exposedLimit bounds the search for the objects that a restore makes public.
 	exposedLimit = 5 * time.Second
+	// uncheckedObjects begins the last line about such objects if the search was cut short.
+	uncheckedObjects = "objects that were not checked may be public again by their ACLs"
 )
 
 // capLines cuts a list to maxAccessLines, and says so. all tells where the rest is.
@@ -30,8 +34,8 @@ func capLines(lines []string, all string) []string {
 	return lines
 }
 
-// describeAccess lists the users, grants, access keys and public buckets. After a restore of the metadata nothing
-// tells which of them had ended.
+// describeAccess lists the users, grants, access keys, certificates and public buckets. After a restore of the
+// metadata nothing tells which of them had ended.
 func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
 	users, err := b.cat.Users(ctx)
 	if err != nil {
@@ -52,7 +56,7 @@ func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
 		}
 	}
 	for _, g := range grants {
-		ofGrants = append(ofGrants, fmt.Sprintf("user %q may %s %q", g.User, g.Access, g.Path))
+		ofGrants = append(ofGrants, fmt.Sprintf("user %q may %s %q", g.User, g.Access, g.Path)+either(g.Trashed, " if it returns from the trash", ""))
 	}
 	for _, k := range keys {
 		if !k.Standby && !k.Expired(b.cat.Clock().Now()) {
@@ -66,7 +70,19 @@ func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
 	})
 	lines := append(capLines(ofUsers, `"atoll user ls" lists all`), capLines(ofGrants, `"atoll grant" lists all`)...)
 	lines = append(lines, capLines(ofKeys, `"atoll s3 key ls" lists all`)...)
+	lines = append(lines, capLines(b.describeCertificates(), `"atoll certificate ls" lists all`)...)
 	return append(lines, capLines(ofBuckets, `"atoll s3 bucket ls" lists all`)...), err
+}
+
+// describeCertificates lists the users whose certificates are accepted.
+func (b *Backend) describeCertificates() (lines []string) {
+	for _, c := range b.cat.State().Certificates {
+		if c.User != "" && c.Valid() && c.Expires.After(b.cat.Clock().Now()) {
+			lines = append(lines, fmt.Sprintf("user %q has a valid certificate", c.User))
+		}
+	}
+	slices.Sort(lines)
+	return lines
 }
 
 func describeUser(u catalog.User) string {
@@ -102,9 +118,21 @@ func (b *Backend) exposedBy(ctx context.Context, rec catalog.Medium, version uin
 		})
 	})
 	if err != nil {
-		lines = append(lines, fmt.Sprintf("objects that were not checked may be public again by their ACLs: %.300v", err))
+		lines = append(lines, fmt.Sprintf("%s: %.300v", uncheckedObjects, err))
 	}
 	return lines
+}
+
+// summarizeExposed returns what the event of a restore says about the lines of exposedBy. It names no object.
+func summarizeExposed(lines []string) string {
+	n := len(lines)
+	switch {
+	case n == 0:
+		return ""
+	case strings.HasPrefix(lines[n-1], uncheckedObjects):
+		return fmt.Sprintf("; objects public again: %d or more", n-1)
+	}
+	return fmt.Sprint("; objects public again: ", n)
 }
 
 // withFiles calls use with a version of a file system, or its working state.

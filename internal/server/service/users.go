@@ -139,6 +139,9 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 		}
 		u, err = b.cat.UpdateUser(ctx, u)
 		if err == nil {
+			if r.Admin != nil && !u.Admin {
+				outlastS3Caches(ctx)
+			}
 			return userMessage(u), nil
 		}
 		if !errors.Is(err, atoll.ErrConflict) && !errors.Is(err, atoll.ErrExist) {
@@ -151,6 +154,14 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 // DeleteUser implements api.Users. The user's certificates and access keys are revoked, so that they are not valid for
 // a later user of that name.
 func (b *Backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
+	if r.Name == catalog.Root {
+		return nil, b.cat.RemoveUser(ctx, r.Name) // The catalog refuses that.
+	}
+	if _, err := b.cat.User(ctx, r.Name); errors.Is(err, atoll.ErrNotExist) { // A rejected call leaves no event, so it must revoke nothing.
+		return nil, fmt.Errorf("remove user %q: %w", r.Name, atoll.ErrNotExist)
+	} else if err != nil {
+		return nil, err
+	}
 	c := catalog.Certificate{User: r.Name}
 	if have, is := b.cat.State().Certificates[c.Subject()]; is && have.Valid() {
 		if _, err := b.cat.RevokeCertificate(ctx, c, have.Expires); err != nil {
@@ -160,7 +171,7 @@ func (b *Backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) 
 	if err := b.revokeAccessKeysOf(ctx, r.Name); err != nil {
 		return nil, err
 	}
-	if err := b.withdrawGrantsOf(ctx, r.Name); err != nil {
+	if err := b.withdrawGrants(ctx, func(g catalog.Grant) bool { return g.Owner == r.Name }); err != nil {
 		return nil, err
 	}
 	return &atollv1.DeleteUserResponse{}, b.cat.RemoveUser(ctx, r.Name)

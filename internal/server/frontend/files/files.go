@@ -45,6 +45,9 @@ func (f *Mounts) handler() http.Handler {
 	d.web.Note = func(ctx context.Context, name, text string) {
 		f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
 	}
+	d.web.Count = func(ctx context.Context, name, text string) {
+		f.env.Events.Count(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
+	}
 	d.web.UseMemory(f.env.Memory)
 	listen.WatchDeadClients(f.env.Listen, deadClientsALPN, d.router.Servers, d.web.ReleaseDead)
 	return d

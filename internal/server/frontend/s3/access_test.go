@@ -1,6 +1,8 @@
 package s3_test
 
 import (
+	"cmp"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -8,6 +10,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const allowPublicACLs = "<C><BlockPublicAcls>false</BlockPublicAcls></C>"
@@ -32,6 +36,17 @@ func (c *cluster) restoredACLs(t *testing.T, b client) {
 	restored, err := c.root.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: b.bucket + "@v"})
 	noError(t, err)
 	wantEqual(t, "the list of exposed objects", strings.Join(restored.Exposed, "; "), `object "dir/withdrawn" is public again by its ACL`)
+	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state saved as version "+cmp.Or(restored.Saved.GetName(), fmt.Sprint(restored.Saved.GetNumber()))+
+		"); objects public again: 1", b.bucket, "root")
+
+	const exposure = "make an object public by a restore in bucket"
+	events, _, err := c.primary.Env().Catalog.Events(ctx, "")
+	noError(t, err)
+	wantEqual(t, "an event without an exposure", strings.Contains(fmt.Sprint(events), exposure), false)
+	b.want(204, "DELETE", "dir/public", "")
+	noError(t, files.At(c.root.Do, b.bucket+"@v").CopyTo(ctx, "dir", files.At(c.root.Do, b.bucket), "dir"))
+	anyone.expect(200, anyone.request("GET", "dir/public", ""))
+	clienttest.WantEvent(t, c.primary, exposure, b.bucket, "root")
 }
 
 func (c *cluster) publicDownloadEnds(t *testing.T, b client) {
@@ -66,4 +81,22 @@ func (c *cluster) bucketOfUsersName(t *testing.T, b client) {
 	if got := late.want("BucketAlreadyExists", "PUT", "", "").field("Message"); !strings.Contains(got, "numbered Redis databases") {
 		t.Errorf("the bucket's error names no cause: %s", got)
 	}
+}
+
+// The gateway has cached the bucket and the key when each change begins.
+func TestS3AccessEndsBeforeTheCallReturns(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		c, ctx, ok := startCluster(t), t.Context(), clienttest.Succeeds(t)
+		owner := c.bucket(t, "site")
+		ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "chief", Admin: true}))
+		admin := owner.as(c.newKey(t, &atollv1.CreateAccessKeyRequest{User: "chief"}))
+		admin.want(200, "PUT", "k", "")
+		ok(c.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "chief", Admin: new(false)}))
+		admin.want(403, "PUT", "k", "")
+		owner.want(200, "PUT", "k", "")
+		ok(c.root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "site", Owner: "chief"}))
+		owner.want(403, "PUT", "k", "")
+	})
 }

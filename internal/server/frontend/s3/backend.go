@@ -147,10 +147,15 @@ func (b backend) Create(ctx context.Context, key *gateway.Key, name string) erro
 }
 
 // Configure implements gateway.Backend.
-func (b backend) Configure(ctx context.Context, bucket gateway.Bucket, change func(*gateway.Rules)) (err error) {
+func (b backend) Configure(ctx context.Context, bucket gateway.Bucket, change func(*gateway.Rules) error) (err error) {
 	var rules *gateway.Rules
+	var refusal error // No retry helps against it, even if it is a conflict.
+	apply := func(r *gateway.Rules) error {
+		refusal = change(r)
+		return refusal
+	}
 	for range maxTries {
-		if rules, err = b.tryConfigure(ctx, bucket, change); !errors.Is(err, atoll.ErrConflict) {
+		if rules, err = b.tryConfigure(ctx, bucket, apply); refusal != nil || !errors.Is(err, atoll.ErrConflict) {
 			break
 		}
 	}
@@ -163,7 +168,7 @@ func (b backend) Configure(ctx context.Context, bucket gateway.Bucket, change fu
 	return err
 }
 
-func (b backend) tryConfigure(ctx context.Context, bucket gateway.Bucket, change func(*gateway.Rules)) (*gateway.Rules, error) {
+func (b backend) tryConfigure(ctx context.Context, bucket gateway.Bucket, change func(*gateway.Rules) error) (*gateway.Rules, error) {
 	m, err := b.env.Catalog.Medium(ctx, bucket.ID)
 	if err == nil && (!isBucket(m) || bucketOf(m).Owner != bucket.Owner) {
 		err = fmt.Errorf("bucket %q: %w", bucket.Name, atoll.ErrNotExist)
@@ -175,7 +180,9 @@ func (b backend) tryConfigure(ctx context.Context, bucket gateway.Bucket, change
 	if err != nil {
 		return nil, err
 	}
-	change(rules)
+	if err := change(rules); err != nil {
+		return nil, err
+	}
 	text, err := json.Marshal(rules)
 	if err != nil {
 		return nil, err

@@ -43,6 +43,10 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	b.want(200, "PUT", "k", "kept")
 	clienttest.Succeeds(t)(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob"}))
 	clienttest.Succeeds(t)(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "bob", Access: "read"}))
+	clienttest.Succeeds(t)(c.root.Users.CertifyUser(ctx, &atollv1.CertifyUserRequest{Name: "bob"}))
+	clienttest.Succeeds(t)(c.root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "old", Kind: "fs"}))
+	clienttest.Succeeds(t)(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "old", User: "bob", Access: "read"}))
+	clienttest.Succeeds(t)(c.root.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"}))
 	backup, err := c.primary.Env().Catalog.Backup(ctx)
 	noError(t, err)
 	b.want(200, "PUT", "?lifecycle", lifecycleOf(1, 4))
@@ -60,7 +64,8 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 		t.Errorf("the dry run lists %v, %v", preview, err)
 	}
 	wantEqual(t, "the access in force", strings.Join(preview.Access, "; "),
-		`user "bob" exists, without a password; user "bob" may read "site"; user "root" has the access key `+b.id)
+		`user "bob" exists, without a password; user "bob" may read "old" if it returns from the trash; user "bob" may read "site"; `+
+			`user "root" has the access key `+b.id+`; user "bob" has a valid certificate`)
 	clienttest.Succeeds(t)(c.root.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	b.want(200, "PUT", "?lifecycle", expired)
 	clienttest.Eventually(t, "the object expires", func() bool { return b.list("") == "" })

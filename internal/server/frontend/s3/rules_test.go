@@ -70,10 +70,17 @@ func TestBucketRulesThroughTheAPI(t *testing.T) {
 
 			clienttest.Succeeds(t)(b.do("PUT", "?"+part, doc.other))
 			other := documentsOf(t, alice, "site")[part]
+			revision := func() int64 {
+				m, err := c.primary.Env().Catalog.MediumByName(ctx, "site")
+				noError(t, err)
+				return m.Rev
+			}
+			written := revision()
 			for _, text := range []string{doc.good, ""} {
 				clienttest.WantError(t, set(part, text, good.Revision), atoll.ErrConflict)
 				clienttest.WantError(t, set(part, text, ""), atoll.ErrConflict)
 			}
+			wantEqual(t, "the record's revision after conflicts", revision(), written)
 			wantEqual(t, part+" after conflicts", b.want(200, "GET", "?"+part, "").body, other.Text)
 			noError(t, set(part, "", other.Revision))
 			b.want(404, "GET", "?"+part, "")
