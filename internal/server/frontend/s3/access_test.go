@@ -1,7 +1,6 @@
 package s3_test
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -36,8 +35,7 @@ func (c *cluster) restoredACLs(t *testing.T, b client) {
 	restored, err := c.root.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: b.bucket + "@v"})
 	noError(t, err)
 	wantEqual(t, "the list of exposed objects", strings.Join(restored.Exposed, "; "), `object "dir/withdrawn" is public again by its ACL`)
-	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state saved as version "+cmp.Or(restored.Saved.GetName(), fmt.Sprint(restored.Saved.GetNumber()))+
-		"); objects public again: 1", b.bucket, "root")
+	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state discarded); objects public again: 1", b.bucket, "root")
 
 	const exposure = "make an object public by a restore in bucket"
 	events, _, err := c.primary.Env().Catalog.Events(ctx, "")

@@ -395,7 +395,7 @@ func (c *cluster) partChecksums(t *testing.T, b client) {
 func (c *cluster) encodings(t *testing.T, b client) {
 	for _, key := range []string{"a b", "a+b", "a%20b", "100%", "ü/日本", "a&b=c;d#e", "(x)*'!~", "\x01<"} {
 		b.want(200, "PUT", key, key)
-		b.want(200, "PUT", "copy", "", "X-Amz-Copy-Source", b.bucket+"/"+url.PathEscape(key))
+		b.want(200, "PUT", "copy", "", "X-Amz-Copy-Source", b.bucket+"/"+strings.ReplaceAll(url.PathEscape(key), "+", "%2B")) // A bare one means a space.
 		b.wantContent("copy", key)
 		listed, err := url.QueryUnescape(b.list("encoding-type=url&prefix=" + url.QueryEscape(key)))
 		wantEqual(t, "the listed key", cmp.Or(listed, fmt.Sprint(err)), key)
