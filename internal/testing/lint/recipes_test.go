@@ -22,7 +22,7 @@ type exception struct {
 func TestRecipeOfSettings(t *testing.T) {
 	checkRecipe(t, "Adding a setting of media", fieldsOf(t, "internal/cluster/settings/settings.go", "Settings"), []exception{
 		{"internal/cluster/settings/portable.go", "Bucket", "It travels among the properties."},
-		{"web/static", "Keyspace ScheduleLock SkipUnchanged Exclusive", "Only the command line sets it."},
+		{"web/static", "Cache Keyspace SkipUnchanged Exclusive", "Only the command line sets it."},
 		{"internal/client/csi", "Description Keyspace ScheduleLock SkipUnchanged Bucket", "A StorageClass has no use for it."},
 		{"internal/testing/sim/cluster", "Description Keyspace Limits Quota ScheduleLock SkipUnchanged", "It does not change how data is kept."},
 	})
