@@ -123,20 +123,23 @@ func (r *Runner) lock(ctx context.Context, store *Store, j *job) error {
 	}
 	st, seen := r.cat.State(), map[string]bool{}
 	cluster, expected := st.Cluster.ID.String(), lastCopies(st, rule)
-	result, err := store.Lock(ctx, store.bucket, remote.LockOptions{Until: until, Progress: j.progress, Select: func(c remote.Copy) bool {
+	needs, latest := neededBy(cluster, rule.Name), latestLockEnd(st, j.Remote, r.cat.Clock().Now())
+	result, err := store.Lock(ctx, store.bucket, remote.LockOptions{Until: until, Latest: latest, Progress: j.progress, Select: func(c remote.Copy) bool {
 		if expected[c.ID] {
 			seen[c.ID] = true
 		}
-		return clusterOf(c.Medium) == cluster && describe(c).Meta.Rule == rule.Name
+		return needs(describe(c))
 	}})
+	r.reportTampering(ctx, j, result)
 	if result.Damaged || err == nil && len(seen) < len(expected) {
 		r.reportLosses(ctx, store, j)
 	}
 	if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, objstore.ErrArchived) {
 		err = finalError{api.WithHint(err, `restore the copy through "atoll remote add --as-of", or forget it`)}
 	}
-	if err == nil { // From here on, the publisher locks what it writes until that date.
-		_, err = r.updateLocks(ctx, j, func(l *catalog.RuleLocks) { l.Until = until })
+	if result.Finished { // From here on, the publisher locks what it writes until that date.
+		_, updateErr := r.updateLocks(ctx, j, func(l *catalog.RuleLocks) { l.Until = until })
+		err = cmp.Or(updateErr, err)
 	}
 	if err = cmp.Or(err, store.LockDescription(ctx, store.bucket, cluster, until)); err != nil {
 		return withLockHint(err)
@@ -148,13 +151,53 @@ func (r *Runner) lock(ctx context.Context, store *Store, j *job) error {
 	return err
 }
 
+// neededBy returns a function that reports whether a restore of a rule's copies reads a copy. It must be asked about
+// each medium's newest first. A command or another rule may have made the copy of a version that they list.
+func neededBy(cluster, rule string) func(Copy) bool {
+	listed := map[[2]string]bool{}
+	return func(c Copy) bool {
+		if clusterOf(c.Medium) != cluster || c.Meta.Rule != rule {
+			return listed[[2]string{c.Medium, c.Version}]
+		}
+		for _, m := range c.Meta.Marks {
+			listed[[2]string{c.Medium, m.Version}] = true
+		}
+		return true
+	}
+}
+
+// latestLockEnd returns the latest date to which a rule of a remote may have locked copies, even on a server whose
+// clock is ahead. Several rules can need one copy.
+func latestLockEnd(st *catalog.State, remote string, now time.Time) (latest time.Time) {
+	for _, rule := range st.RemoteRules {
+		if length := lockLength(st, rule); rule.Remote == remote && length >= catalog.MinRuleLock {
+			if end := lockEnd(length, now.Add(maxStoreSkew)); end.After(latest) {
+				latest = end
+			}
+		}
+	}
+	return latest
+}
+
+// reportTampering leaves events for the changes to a store that Atoll has not made.
+func (r *Runner) reportTampering(ctx context.Context, j *job, found remote.LockResult) {
+	if found.Disproved > 0 {
+		r.opts.Note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: j.Remote, Text: fmt.Sprintf(
+			"the copies of %d media were noted as locked, but were not, and are being locked again; unless the store has been moved, somebody else has its key", found.Disproved)})
+	}
+	if len(found.Deleted) > 0 {
+		r.opts.Note(ctx, catalog.Event{Kind: "remote", Level: "error", Object: j.Remote, Text: fmt.Sprintf(
+			`%d locked copies have been deleted from the store, such as %s; "atoll remote add --as-of" reads them while their locks last`, len(found.Deleted), found.Deleted[0])})
+	}
+}
+
 // chooseLockEnd checks that a rule can lock its copies now, and returns until when.
 func (r *Runner) chooseLockEnd(ctx context.Context, store *Store, rule catalog.RemoteRule) (time.Time, error) {
 	length := lockLength(r.cat.State(), rule)
 	if length < catalog.MinRuleLock {
 		return time.Time{}, finalError{fmt.Errorf("the cluster's setting max-lock is too short for the locks of a rule: %w", atoll.ErrInvalid)}
 	}
-	if _, err := store.checkObjectLock(ctx); err != nil { // A store that knows no locks might take the request for an upload.
+	if err := store.CheckLocks(ctx); err != nil { // A store that knows no locks might take the request for an upload.
 		return time.Time{}, err
 	}
 	storeTime, err := store.bucket.Now(ctx)
@@ -227,6 +270,8 @@ func withLockHint(err error) error {
 	case api.Hint(err) != "":
 	case errors.Is(err, objstore.ErrNoObjectLock):
 		return api.WithHint(err, `use an S3 bucket that has it, such as one from "aws s3api create-bucket --object-lock-enabled-for-bucket", or leave out --lock`)
+	case errors.Is(err, objstore.ErrGoverned):
+		return api.WithHint(err, "clear or shorten the objects' governance locks with the store's own tools, or use another bucket")
 	case errors.Is(err, atoll.ErrDenied):
 		return api.WithHint(err, lockPermissions)
 	}

@@ -100,3 +100,24 @@ func TestOnlyLocksByHandMarkVersions(t *testing.T) {
 		t.Errorf("marked %+v", marked)
 	}
 }
+
+func TestRuleNeedsTheCopiesOfListedVersions(t *testing.T) {
+	needs := neededBy("c", "nightly")
+	for _, c := range []struct {
+		medium, version, rule string
+		marks                 []Mark
+		want                  bool
+	}{
+		{"c/1", "4", "nightly", []Mark{{Version: "1"}, {Version: "2"}}, true},
+		{"c/1", "3", "", nil, false},
+		{"c/1", "2", "earlier", nil, true},
+		{"c/1", "1", "", nil, true},
+		{"c/2", "1", "", nil, false},
+		{"d/1", "1", "nightly", nil, false},
+	} {
+		stored := Copy{Meta: Metadata{Rule: c.rule, Marks: c.marks}}
+		if stored.Medium, stored.Version = c.medium, c.version; needs(stored) != c.want {
+			t.Errorf("%s@%s: want %v", c.medium, c.version, c.want)
+		}
+	}
+}

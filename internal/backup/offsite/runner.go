@@ -457,7 +457,9 @@ func (r *Runner) cleanUp(ctx context.Context, j *job, failure error, retry bool)
 	switch {
 	case j.Kind == catalog.JobCopy:
 		err = r.recordFailure(ctx, j, failure, retry)
-	case j.Kind == catalog.JobLock && !j.Cancel:
+	case j.Kind == catalog.JobLock && j.Cancel: // The job has cleared Pending.
+		err = r.wantLocks(ctx, j)
+	case j.Kind == catalog.JobLock:
 		err = r.recordLockFailure(ctx, j, failure, retry)
 	case j.Kind == catalog.JobRestore && j.Cancel:
 		err = r.removeIncomplete(ctx, j)

@@ -83,7 +83,9 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	}
 	bucket, _ := objects.(objstore.Bucket)
 	if bucket != nil && !rec.AsOf.IsZero() {
-		objects = remote.AsOf(bucket, rec.AsOf)
+		if objects, err = remote.AsOf(bucket, rec.AsOf, opts.Key); err != nil {
+			return nil, err
+		}
 	}
 	objects = advised{objects, rec}
 	if rec.ReadOnly {

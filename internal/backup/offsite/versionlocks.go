@@ -16,8 +16,9 @@ import (
 // propSchedule is maintenance.PropMadeBy, the property of the versions that a schedule has taken.
 const propSchedule = "schedule"
 
-// maxPlaintextLock bounds the locks that are taken from a plaintext store, since whoever can write to it can choose their dates.
-const maxPlaintextLock = 366 * 24 * time.Hour
+// maxRestoredLock bounds the locks that a restore sets. Nobody has confirmed a longer one, and whoever can write to
+// a plaintext store can choose the dates.
+const maxRestoredLock = 366 * 24 * time.Hour
 
 // lockedUntil returns the date of a version's lock, or zero if none holds. It leaves out postponements, so that
 // another attempt at a copy has the same metadata.
@@ -58,12 +59,9 @@ func (r *Runner) restoreLocks(ctx context.Context, j *job, rec catalog.Medium, c
 	}
 	defer o.Release()
 
-	longest := st.LongestLock()
-	if st.Remotes[j.Remote].KeyFile == "" {
-		longest = min(longest, maxPlaintextLock)
-	}
-	limit, wanted := now.Add(longest), map[uint64]time.Time{}
-	var lastToEnd uint64 // lastToEnd is the version whose original is locked until end.
+	limit, wanted := now.Add(min(st.LongestLock(), maxRestoredLock)), map[uint64]time.Time{}
+	var shortened []string // shortened has the commands that give versions their originals' dates.
+	var lastToEnd uint64   // lastToEnd is the version whose original is locked until end.
 	var end time.Time
 	for i, v := range naming.Visible(o.State()) {
 		id := v.Props[propCopy]
@@ -78,19 +76,18 @@ func (r *Runner) restoreLocks(ctx context.Context, j *job, rec catalog.Medium, c
 			lastToEnd, end = v.Number, until
 		}
 		if wanted[v.Number] = until; until.After(limit) {
-			wanted[v.Number] = limit
+			wanted[v.Number], shortened = limit, append(shortened, protectCommand(rec, v.Number, until))
 		}
 	}
 	if len(wanted) == 0 {
 		return nil
 	}
 	what := fmt.Sprintf("%s@%d", rec.Name, lastToEnd)
-	command := fmt.Sprintf("atoll protect %s --until %s", what, end.UTC().Format(time.RFC3339))
 	if len(wanted) > 1 {
 		what += fmt.Sprintf(" and %d more", len(wanted)-1)
 	}
 	if !j.Locks {
-		j.note("not restored: the lock of %s; set it with %q", what, command)
+		j.note("not restored: the lock of %s; set it with %q", what, protectCommand(rec, lastToEnd, end))
 		return nil
 	}
 	if err := o.Volume().Settled(ctx); err != nil {
@@ -100,8 +97,12 @@ func (r *Runner) restoreLocks(ctx context.Context, j *job, rec catalog.Medium, c
 		return fmt.Errorf("%q is restored, but not its locks: %w", rec.Name, err)
 	}
 	j.note("locked %s again, until %s", what, wanted[lastToEnd].UTC().Format(time.RFC3339))
-	if end.After(limit) {
-		j.note("max-lock or an unencrypted store has limited the locks of %s; the original's date is set by %q", rec.Name, command)
+	for _, command := range shortened {
+		j.note("a restore locks for at most a year, and within max-lock; the original's date is set by %q", command)
 	}
 	return nil
+}
+
+func protectCommand(rec catalog.Medium, number uint64, until time.Time) string {
+	return fmt.Sprintf("atoll protect %s@%d --until %s", rec.Name, number, until.UTC().Format(time.RFC3339))
 }

@@ -67,7 +67,7 @@ func TestRestoreBringsLocksBack(t *testing.T) {
 			note    string
 		}{
 			{&request{Copies: one}, "", map[uint64]int{1: 30}, "locked v@1 again"},
-			{&request{All: true}, "", map[uint64]int{1: 9, 2: 366, 3: 30}, "unencrypted store has limited"},
+			{&request{All: true}, "", map[uint64]int{1: 9, 2: 366, 3: 30}, "at most a year"},
 			{&request{Copies: one, Versions: true}, "20d", map[uint64]int{1: 9, 3: 20, 4: 20}, "atoll protect v@3 --until"},
 			{&request{All: true, NoLocks: true}, "", nil, "not restored: the lock of v@2 and 2 more"},
 			{&request{Copies: one, NewName: "v"}, "", nil, "not restored: the lock of v@1"},

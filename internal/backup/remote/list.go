@@ -82,5 +82,5 @@ func (r *Remote) Forget(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	return r.store.Delete(ctx, parsed.name(stageCopy))
+	return r.removeCopy(ctx, parsed, func() error { return r.store.Delete(ctx, parsed.name(stageCopy)) })
 }

@@ -21,7 +21,10 @@ const lockRequests = 32
 type LockOptions struct {
 	// Until is when the locks end. Its fraction of a second is dropped.
 	Until time.Time
-	// Select chooses the copies. It is asked about every copy that can be read, never concurrently.
+	// Latest is the latest date to which any caller locks these copies now, if that is after Until. Notes of later
+	// dates are discarded.
+	Latest time.Time
+	// Select chooses the copies. It is asked about every copy that can be read, each medium's newest first, never concurrently.
 	Select func(Copy) bool
 	// Progress, if set, is called now and then, never concurrently. It counts bytes of objects.
 	Progress func(Progress)
@@ -33,6 +36,12 @@ type LockResult struct {
 	Copies, Objects int64
 	// Damaged says that it has met lost or damaged objects, and has tried to note that in the store.
 	Damaged bool
+	// Finished says that it has locked all that it could find. An error is then about a copy that cannot be read.
+	Finished bool
+	// Disproved counts the families whose notes claimed a lock that the store does not have.
+	Disproved int
+	// Deleted has the IDs of locked copies that were deleted other than by Forget. No later call reports them again.
+	Deleted []string
 }
 
 // Lock has the bucket's Object Lock keep every object that the selected copies need until a time, in compliance
@@ -40,7 +49,11 @@ type LockResult struct {
 // unreadable copy it goes on with the other copies, and then returns the first error.
 func (r *Remote) Lock(ctx context.Context, bucket objstore.Bucket, o LockOptions) (LockResult, error) {
 	l := &locker{Remote: r, bucket: bucket, until: o.Until.Truncate(time.Second), selects: o.Select, progress: &meter{report: o.Progress}}
+	l.latest = max(o.Until.Unix(), o.Latest.Unix())
 	refs, err := r.listCopies(ctx, refsPrefix)
+	if err == nil {
+		err = l.findDeleted(ctx, refs)
+	}
 	for err == nil && len(refs) > 0 {
 		n := 1
 		for n < len(refs) && refs[n].id.medium == refs[0].id.medium {
@@ -52,7 +65,8 @@ func (r *Remote) Lock(ctx context.Context, bucket objstore.Bucket, o LockOptions
 		}
 		refs = refs[n:]
 	}
-	if err = cmp.Or(err, l.skipped); err != nil {
+	l.result.Finished = err == nil && l.skipped == nil
+	if err = cmp.Or(err, l.skipped, l.damage); err != nil {
 		return l.result, fmt.Errorf("lock copies: %w", err)
 	}
 	return l.result, nil
@@ -80,7 +94,9 @@ type locker struct {
 	until    time.Time
 	selects  func(Copy) bool
 	progress *meter
-	skipped  error // skipped is the first error after which the work went on.
+	latest   int64 // latest is the last date of a note that is believed, in Unix seconds.
+	skipped  error // skipped is the first refusal after which the work went on.
+	damage   error // damage is about the first copy that cannot be read.
 
 	medium mediumDir
 	lost   bool // A copy of medium lacks an object.
@@ -97,6 +113,10 @@ type lockedCopy struct {
 	reached *lockNote
 	// unreadable says that not all that the copy needs is known.
 	unreadable bool
+	// salvaged says that it is unreadable, and that what can be found of it is locked for long enough.
+	salvaged bool
+	// removed says that its reference has been deleted meanwhile.
+	removed bool
 }
 
 func (c *lockedCopy) complete() bool { return c.reached != nil && !c.reached.partial }
@@ -105,9 +125,19 @@ func (c *lockedCopy) complete() bool { return c.reached != nil && !c.reached.par
 func (l *locker) lockFamily(ctx context.Context, refs []ref) error {
 	l.medium, l.lost = refs[0].id.medium, false
 	copies, err := l.choose(ctx, refs)
-	pending := slices.DeleteFunc(slices.Clone(copies), (*lockedCopy).complete)
-	if err != nil || len(pending) == 0 {
+	if err == nil {
+		err = l.checkNotes(ctx, copies)
+	}
+	labels := l.namesOfMedia(copies)
+	if err == nil {
+		copies, err = l.withoutSalvaged(ctx, copies)
+	}
+	if err != nil {
 		return err
+	}
+	pending := slices.DeleteFunc(slices.Clone(copies), (*lockedCopy).complete)
+	if len(pending) == 0 { // A label may have been replaced since its copies were locked.
+		return l.lockNewest(ctx, labels...)
 	}
 	if err := l.lockPacks(ctx, pending, lockedNeighbors(copies)); err != nil {
 		return err
@@ -115,14 +145,14 @@ func (l *locker) lockFamily(ctx context.Context, refs []ref) error {
 	if err := l.lockIndexes(ctx, copies); err != nil {
 		return err
 	}
-	if err := l.lockNewest(ctx, l.namesOfMedia(pending)...); err != nil {
+	if err := l.lockNewest(ctx, labels...); err != nil {
 		return err
 	}
 	if err := forEach(ctx, smallRequests, pending, l.finish); err != nil {
 		return err
 	}
 	for _, c := range pending {
-		if !c.unreadable && !c.hidden() {
+		if !c.unreadable && !c.removed && !c.hidden() {
 			l.result.Copies++
 		}
 	}
@@ -159,7 +189,7 @@ func (l *locker) choose(ctx context.Context, refs []ref) (chosen []*lockedCopy, 
 	for _, id := range unreadable {
 		if len(notes[id]) > 0 { // It has been selected before.
 			l.result.Damaged = true
-			l.skipped = cmp.Or(l.skipped, fmt.Errorf("the reference of the locked copy %v cannot be read: %w", id, atoll.ErrCorrupt))
+			l.damage = cmp.Or(l.damage, fmt.Errorf("the reference of the locked copy %v cannot be read: %w", id, atoll.ErrCorrupt))
 		}
 	}
 	return chosen, forEach(ctx, smallRequests, chosen, func(ctx context.Context, c *lockedCopy) error {
@@ -168,19 +198,46 @@ func (l *locker) choose(ctx context.Context, refs []ref) (chosen []*lockedCopy, 
 	})
 }
 
-// findReached sets c.reached. A note without the key's signature must not keep a lock from being extended.
+// findReached sets c.reached and c.salvaged. A note without the key's signature must not keep a lock from being
+// extended, nor one that was stored ahead of its time.
 func (l *locker) findReached(ctx context.Context, c *lockedCopy) error {
 	for _, n := range c.notes {
+		if n.until > l.latest {
+			l.discardNotes(ctx, n)
+			continue
+		}
 		if n.until < l.until.Unix() || c.reached != nil && !n.exceeds(*c.reached) {
 			continue
 		}
-		if _, err := l.get(ctx, kindMarker, n.name(), 0); err == nil {
+		switch _, err := l.get(ctx, kindMarker, n.name(), 0); {
+		case err == nil && n.salvaged:
+			c.salvaged = true
+		case err == nil:
 			c.reached = &n
-		} else if !isDamage(err) {
+		case !isDamage(err):
 			return err
 		}
 	}
 	return nil
+}
+
+// withoutSalvaged leaves out the copies that are locked as far as they can be read, unless they can be read again.
+func (l *locker) withoutSalvaged(ctx context.Context, copies []*lockedCopy) (rest []*lockedCopy, _ error) {
+	for _, c := range copies {
+		var err error
+		if c.salvaged && !c.complete() {
+			err = l.readData(ctx, l.medium, c.record.Runs).each(func(extent) error { return nil })
+		}
+		switch {
+		case err == nil:
+			rest = append(rest, c)
+		case !unreadableIndex(err):
+			return nil, err
+		case !c.hidden():
+			l.damage = cmp.Or(l.damage, fmt.Errorf("copy %v: %w", c.id, err))
+		}
+	}
+	return rest, nil
 }
 
 // lockedNeighbors returns the locked copies that probably share the most with the others. Reading the indexes of
@@ -276,14 +333,18 @@ func (l *locker) unlockedPacks(ctx context.Context, b *packBatch, copies []*lock
 	locked := map[packID]bool{}
 	for _, c := range copies {
 		cached.blocks.keepOnly(c.record.Runs)
-		err := cached.readData(ctx, l.medium, c.record.Runs).each(func(e extent) error {
-			if id := e.pack.packID; b.covers(id) {
+		add := func(e extent) error {
+			if id := e.pack.packID; !e.unsent() && b.covers(id) {
 				locked[id] = locked[id] || c.reached != nil && c.reached.covers(id)
 			}
 			return nil
-		})
-		if damageOf(err) != nil || errors.Is(err, objstore.ErrArchived) {
+		}
+		err := cached.readData(ctx, l.medium, c.record.Runs).each(add)
+		if unreadableIndex(err) {
 			err = l.giveUp(ctx, c, err)
+		}
+		if err == nil && c.unreadable && !c.removed {
+			err = cached.eachSalvageable(ctx, c.storedCopy, add)
 		}
 		if err != nil {
 			return nil, err
@@ -293,6 +354,15 @@ func (l *locker) unlockedPacks(ctx context.Context, b *packBatch, copies []*lock
 	return slices.SortedFunc(maps.Keys(locked), packID.compare), nil
 }
 
+// eachSalvageable calls fn for the extents that Salvage would find, also after a damaged block.
+func (r *Remote) eachSalvageable(ctx context.Context, c storedCopy, fn func(extent) error) error {
+	s := &salvager{Remote: r, from: c, lostBlocks: map[string]bool{}, found: markers{}}
+	if err := s.index(ctx).each(fn); !errors.Is(err, atoll.ErrCorrupt) && !errors.Is(err, objstore.ErrArchived) {
+		return err
+	}
+	return nil
+}
+
 // giveUp keeps a copy whose index cannot be read from counting as locked. That is an error unless it is gone.
 func (l *locker) giveUp(ctx context.Context, c *lockedCopy, cause error) error {
 	if c.unreadable || c.complete() {
@@ -300,8 +370,8 @@ func (l *locker) giveUp(ctx context.Context, c *lockedCopy, cause error) error {
 	}
 	c.unreadable = true
 	there, err := l.exists(ctx, c.id.name(stageCopy))
-	if there && !c.hidden() { // No copy needs its origin.
-		l.lost, l.skipped = true, cmp.Or(l.skipped, fmt.Errorf("copy %v: %w", c.id, cause))
+	if c.removed = !there; there && !c.hidden() { // No copy needs its origin.
+		l.lost, l.damage = true, cmp.Or(l.damage, fmt.Errorf("copy %v: %w", c.id, cause))
 	}
 	return err
 }
@@ -350,7 +420,7 @@ func (l *locker) namesOfMedia(copies []*lockedCopy) (names []string) {
 func (l *locker) finish(ctx context.Context, c *lockedCopy) error {
 	h, err := objstore.FindHistory(ctx, l.bucket, c.id.name(stageCopy), time.Time{})
 	if errors.Is(err, atoll.ErrNotExist) || h.Deleted { // The copy has been removed meanwhile.
-		c.unreadable = true
+		c.removed = true
 		return nil
 	}
 	if err == nil {
@@ -359,12 +429,19 @@ func (l *locker) finish(ctx context.Context, c *lockedCopy) error {
 	if err != nil {
 		return err
 	}
-	return l.note(ctx, c, lockNote{})
+	if err := l.note(ctx, c, lockNote{salvaged: c.unreadable}); err != nil {
+		return err
+	}
+	there, err := l.exists(ctx, c.id.name(stageCopy))
+	if err == nil && !there { // Forget has missed the note, which would pass for a loss.
+		l.discardNotes(ctx, c.notes...)
+	}
+	return err
 }
 
 // note stores a note about a copy, and deletes those that it supersedes. A full store must not stop the locking.
 func (l *locker) note(ctx context.Context, c *lockedCopy, n lockNote) error {
-	if c.unreadable {
+	if c.unreadable && !n.salvaged {
 		return nil
 	}
 	n.id, n.until = c.id, l.until.Unix()
@@ -373,7 +450,7 @@ func (l *locker) note(ctx context.Context, c *lockedCopy, n lockNote) error {
 	}
 	kept := []lockNote{n}
 	for _, old := range c.notes {
-		if n.partial && !old.partial {
+		if !n.whole() && old.whole() {
 			kept = append(kept, old)
 		} else if old != n {
 			_ = l.store.Delete(ctx, old.name()) // A leftover note is still true, and goes with its copy.
@@ -398,12 +475,19 @@ func (l *locker) lockNewest(ctx context.Context, names ...string) error {
 }
 
 // lockObjects locks objects that never change. If one has several versions, either a request was repeated or
-// somebody has overwritten it. So the first version is locked for AsOf, and the last for other readers.
+// somebody has overwritten it. Any of them may be the authentic one, so all are locked.
 func (l *locker) lockObjects(ctx context.Context, objects []objstore.History) error {
 	var versions []objstore.Version
 	for _, h := range objects {
-		if versions = append(versions, h.Oldest); h.Newest != h.Oldest {
-			versions = append(versions, h.Newest)
+		all, err := h.Versions(ctx, l.bucket, time.Time{})
+		if err != nil {
+			return err
+		}
+		if versions = append(versions, all...); len(versions) >= l.batchPacks {
+			if err := forEach(ctx, lockRequests, versions, l.lockVersion); err != nil {
+				return err
+			}
+			versions = nil
 		}
 	}
 	return forEach(ctx, lockRequests, versions, l.lockVersion)

@@ -25,6 +25,7 @@ type lockingStore struct {
 	server *s3test.Server
 	config objstore.Config
 	r      *Remote
+	result LockResult // result is that of the last lockFor.
 
 	mu     sync.Mutex
 	locked map[string]int
@@ -65,7 +66,8 @@ func (s *lockingStore) Lock(ctx context.Context, v objstore.Version, until time.
 func (s *lockingStore) lockFor(days int, except ...string) ([]string, error) {
 	s.locked = map[string]int{}
 	o := LockOptions{Until: inDays(days), Select: func(c Copy) bool { return !slices.Contains(except, c.Version) }}
-	_, err := s.r.Lock(s.t.Context(), s, o)
+	result, err := s.r.Lock(s.t.Context(), s, o)
+	s.result = result
 	return slices.Sorted(maps.Keys(s.locked)), err
 }
 
@@ -85,7 +87,7 @@ func (s *lockingStore) names(prefixes ...string) (names []string) {
 func (s *lockingStore) data() []string { return s.names(indexPrefix, packsPrefix, refsPrefix) }
 
 func (s *lockingStore) asOf(t time.Time) *Remote {
-	return must(Open(s.t.Context(), AsOf(s.Bucket, t), Options{Key: testKey(s.t)}))(s.t).small()
+	return must(Open(s.t.Context(), must(AsOf(s.Bucket, t, testKey(s.t)))(s.t), Options{Key: testKey(s.t)}))(s.t).small()
 }
 
 func wantNames(t *testing.T, what string, got, want []string) {
@@ -100,6 +102,8 @@ func TestObjectLock(t *testing.T) {
 	server := s3test.StartVersioning(t)
 	for name, test := range map[string]func(*testing.T, *lockingStore){
 		"copies outlast the key": lockedCopiesOutlastTheKey, "resume": lockingResumes, "tampering": lockingAfterTampering, "space": spaceAfterLocks,
+		"backdated junk": backdatedJunk, "false notes": falseNotes, "damaged index": lockingPastDamage, "deleted copy": deletedCopyIsReported,
+		"late label": lateLabelIsLocked,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -119,6 +123,7 @@ func TestObjectLock(t *testing.T) {
 			check(t, restores(s.asOf(before), id, v))
 		}
 	})
+	t.Run("longer governance", func(t *testing.T) { longerGovernance(t, newLockingStore(t, server, server.VersionedConfig(t, true))) })
 	t.Run("requests", func(t *testing.T) { requestsForLocks(t, server) })
 	t.Run("no Object Lock", func(t *testing.T) {
 		_, err := newLockingStore(t, server, server.VersionedConfig(t, false)).CheckObjectLock(t.Context())
@@ -176,7 +181,7 @@ func lockedCopiesOutlastTheKey(t *testing.T, s *lockingStore) {
 
 // An extension takes one request for each object. Other jobs take few, however large the copies are.
 func requestsForLocks(t *testing.T, server *s3test.Server) {
-	const packs, overhead = 200, 25
+	const packs, overhead = 200, 40
 	var requests atomic.Int64
 	proxy, config := s3test.NewProxy(t, server), server.LockingConfig(t, 0)
 	proxy.SetFaults(func(*http.Request) s3test.Fault { requests.Add(1); return s3test.None })
@@ -273,6 +278,9 @@ func FuzzLockNote(f *testing.F) {
 			f.Errorf("%s is read as %+v", golden, n)
 		}
 		f.Add(golden)
+	}
+	if n, ok := parseLockNote(name + "-0"); !ok || !n.salvaged || n.whole() {
+		f.Errorf("the note of a damaged copy is read as %+v", n)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
 		if n, ok := parseLockNote(name); ok && (!strings.HasPrefix(name, n.id.medium.under(locksPrefix)) || time.Unix(n.until, 0).Year() > 9999) {

@@ -3,6 +3,8 @@ package remote
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,12 +22,19 @@ type lockNote struct {
 	until   int64 // until is in Unix seconds.
 	partial bool
 	through packID
+	// salvaged says that the copy's index is damaged, and that the note is about what can still be found.
+	salvaged bool
 }
+
+// whole reports whether the note is about all that its copy needs.
+func (n lockNote) whole() bool { return !n.partial && !n.salvaged }
 
 func (n lockNote) name() string {
 	name := fmt.Sprintf("%s%s-%010x", n.id.medium.under(locksPrefix), n.id.withinMedium(), n.until)
 	if n.partial {
 		name += fmt.Sprintf("-%016x-%08x", n.through.session, n.through.number)
+	} else if n.salvaged {
+		name += "-0"
 	}
 	return name
 }
@@ -33,10 +42,10 @@ func (n lockNote) name() string {
 func parseLockNote(name string) (lockNote, bool) {
 	medium, rest, _ := strings.Cut(strings.TrimPrefix(name, locksPrefix), "/")
 	f := hexFields(rest)
-	if len(f) != 3 && len(f) != 5 || f[2] >= 1<<37 { // Later dates have no four-digit year.
+	if len(f) < 3 || len(f) > 5 || f[2] >= 1<<37 { // Later dates have no four-digit year.
 		return lockNote{}, false
 	}
-	n := lockNote{id: copyID{mediumDir(medium), f[0], f[1]}, until: int64(f[2]), partial: len(f) == 5}
+	n := lockNote{id: copyID{mediumDir(medium), f[0], f[1]}, until: int64(f[2]), partial: len(f) == 5, salvaged: len(f) == 4}
 	if n.partial {
 		n.through = packID{f[3], uint32(f[4])}
 	}
@@ -75,7 +84,7 @@ func (r *Remote) LockEnds(ctx context.Context) (map[string]time.Time, error) {
 	ends := map[string]time.Time{}
 	for id, list := range notes {
 		for _, n := range list { // The dates ascend.
-			if !n.partial {
+			if n.whole() {
 				ends[id.String()] = time.Unix(n.until, 0).UTC()
 			}
 		}
@@ -83,12 +92,21 @@ func (r *Remote) LockEnds(ctx context.Context) (map[string]time.Time, error) {
 	return ends, nil
 }
 
-// AsOf returns a bucket's store as it was before a time, for reading only.
-//
-// Packs and indexes never change (rule 1), so it takes their first versions, and even deleted ones. A copy that
-// was locked therefore restores, although a prune has since replaced a pack by a generation without a lock.
-func AsOf(bucket objstore.Bucket, t time.Time) objstore.Store {
-	return bucket.AsOf(t, func(name string) bool {
-		return strings.HasPrefix(name, packsPrefix) || strings.HasPrefix(name, indexPrefix)
-	})
+// removeCopy deletes the notes of a copy's locks, and then its reference with remove. A note without a reference is a loss.
+func (r *Remote) removeCopy(ctx context.Context, id copyID, remove func() error) error {
+	deleteNotes := func() (found bool, _ error) {
+		notes, err := r.listMarkers(ctx, id.medium.under(locksPrefix)+id.withinMedium())
+		if err != nil {
+			return false, err
+		}
+		return len(notes) > 0, forEach(ctx, 1, slices.Collect(maps.Keys(notes)), r.store.Delete)
+	}
+	locked, err := deleteNotes()
+	if err == nil {
+		err = remove()
+	}
+	if err == nil && locked { // An extension may have stored another note meanwhile.
+		_, err = deleteNotes()
+	}
+	return err
 }

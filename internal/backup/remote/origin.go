@@ -41,7 +41,7 @@ func (p *pruner) expireOrigins(ctx context.Context, refs []ref) error {
 			expired, err = p.older(ctx, f.Object, originGrace)
 		}
 		if expired {
-			err = p.remove(ctx, f.Object)
+			err = p.removeCopy(ctx, f.id, func() error { return p.remove(ctx, f.Object) })
 		}
 		if err != nil {
 			return err

@@ -173,7 +173,9 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	unused := slices.Collect(maps.Keys(noted))
 	for _, notes := range locks {
 		for _, n := range notes {
-			unused = append(unused, n.name())
+			if !n.whole() || n.until < time.Now().Unix() { // Lock reports the others as losses.
+				unused = append(unused, n.name())
+			}
 		}
 	}
 	for name := range labels {

@@ -59,8 +59,7 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 	if memory < MinMemory {
 		return nil, fmt.Errorf("copies need %d MiB of memory or more: %w", MinMemory>>20, atoll.ErrInvalid)
 	}
-	// Without a reader the decoder starts no goroutine, and needs no Close.
-	decoder, err := zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(4*frameBytes))
+	decoder, err := newDecoder()
 	if err != nil {
 		return nil, err
 	}
@@ -81,6 +80,11 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 		return nil, fmt.Errorf("open the store: %w", err)
 	}
 	return r, nil
+}
+
+// newDecoder returns a decoder of frames. Without a reader it starts no goroutine, and needs no Close.
+func newDecoder() (*zstd.Decoder, error) {
+	return zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(4*frameBytes))
 }
 
 // Created reports whether Open found no store, and set up a new one.

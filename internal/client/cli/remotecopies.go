@@ -238,8 +238,9 @@ one that was not deleted is missing. It also restores named, protected, locked
 and released versions, users, access keys, settings, directories and rules; the
 rules stay paused until you resume them. It can be run again.
 
-A version that was locked is locked again, so nobody can delete its medium
-before that date. --as, --allow-holes and --no-locks leave the locks out.
+A version that was locked is locked again, for at most a year, and nobody can
+delete its medium until then. The command says how to extend a longer lock.
+--as, --allow-holes and --no-locks leave the locks out.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends. If a restore fails, run it again

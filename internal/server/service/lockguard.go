@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -35,7 +33,7 @@ const (
 func onServerMachine(ctx context.Context) bool { return api.OriginOf(ctx).Address == api.LocalAddress }
 
 // endangersLocks reports whether a request of a row with atServer is one of those that the row is about.
-func endangersLocks(request any) bool {
+func endangersLocks(st *catalog.State, request any) bool {
 	switch q := request.(type) {
 	case *atollv1.SetNodeRequest:
 		return q.Lost
@@ -43,19 +41,31 @@ func endangersLocks(request any) bool {
 		return q.Server != ""
 	case *atollv1.SalvageVolumeRequest:
 		return !q.DryRun
-	case interface{ GetRemote() *atollv1.Remote }: // An S3 store gets no file's text, and is no path on a server.
-		scheme, _, _ := strings.Cut(q.GetRemote().GetAddress(), "://")
-		return !slices.Contains([]string{"s3", "https", "http"}, scheme)
+	case interface{ GetRemote() *atollv1.Remote }:
+		return !knownS3Store(st, q.GetRemote())
 	case *atollv1.DiscardSegmentsRequest, *atollv1.SetConfigRequest: // They ask requireServerMachine themselves.
 		return false
 	}
 	return true
 }
 
+// knownS3Store reports whether a remote is another view of an S3 store that the cluster has already. A new store is
+// sent an access key's ID and session token, and a bucket that is restored from it may be locked beyond max-lock.
+func knownS3Store(st *catalog.State, m *atollv1.Remote) bool {
+	for _, r := range st.Remotes {
+		sameFiles := r.CredentialsFile == m.GetCredentialsFile() && r.Profile == m.GetProfile() && r.KeyFile == m.GetKeyFile() && r.CAFile == m.GetCaFile()
+		sameRoute := r.Region == m.GetRegion() && r.VirtualHost == m.GetVirtualHost() && (m.GetProxy() == "" || m.GetProxy() == r.Proxy)
+		if r.Kind == catalog.RemoteS3 && r.Address == m.GetAddress() && sameFiles && sameRoute {
+			return true
+		}
+	}
+	return false
+}
+
 // guardLocks applies the column lockEffect to a request.
 func (b *Backend) guardLocks(ctx context.Context, who api.Caller, request any) error {
 	row, err := b.rpcs.of(request)
-	if err != nil || row.locks != atServer || who.Member != "" || !endangersLocks(request) { // A server has checked what it forwards.
+	if err != nil || row.locks != atServer || who.Member != "" || !endangersLocks(b.cat.State(), request) { // A server has checked what it forwards.
 		return err
 	}
 	if b.cat.State().Cluster.Level < catalog.LevelLockedVersions {

@@ -102,14 +102,25 @@ func TestFullClusterNamesItsLocks(t *testing.T) {
 	}
 }
 
-func TestOnlyS3StoresCanBeAddedFromAnywhere(t *testing.T) {
-	for address, want := range map[string]bool{
-		"s3://bucket": false, "https://store.example/bucket": false, "http://store.example/bucket": false,
-		"/mnt/a": true, "file:///mnt/a": true, "FILE:/mnt/a": true, "/s3://a": true, "atoll://east.example": true, "": true,
+func TestOnlyKnownS3StoresCanBeAddedFromAnywhere(t *testing.T) {
+	const vault, key = "https://store.example/bucket", "/etc/key"
+	st := &catalog.State{Remotes: map[string]catalog.Remote{
+		"vault": {Kind: catalog.RemoteS3, Address: vault, KeyFile: key, Proxy: "http://proxy.example"},
+		"nas":   {Kind: catalog.RemoteDirectory, Address: "/mnt/a"},
+	}}
+	for remote, want := range map[*atollv1.Remote]bool{
+		{Address: vault, KeyFile: key, ReadOnly: true}:                false,
+		{Address: vault, KeyFile: key, Proxy: "http://proxy.example"}: false,
+		{Address: vault, KeyFile: key, Proxy: "http://other.example"}: true,
+		{Address: vault, KeyFile: key, CredentialsFile: "/etc/other"}: true,
+		{Address: vault, Unencrypted: true}:                           true,
+		{Address: "https://other.example/bucket", KeyFile: key}:       true,
+		{Address: "/mnt/a"}:               true,
+		{Address: "atoll://east.example"}: true,
+		nil:                               true,
 	} {
-		remote := &atollv1.Remote{Address: address}
-		if endangersLocks(&atollv1.AddRemoteRequest{Remote: remote}) != want || endangersLocks(&atollv1.CheckRemoteRequest{Remote: remote}) != want {
-			t.Errorf("%q needs a server's machine: want %v", address, want)
+		if endangersLocks(st, &atollv1.AddRemoteRequest{Remote: remote}) != want || endangersLocks(st, &atollv1.CheckRemoteRequest{Remote: remote}) != want {
+			t.Errorf("%v needs a server's machine: want %v", remote, want)
 		}
 	}
 }

@@ -4,24 +4,21 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-const (
-	// historiesPerListing bounds how much of a listing is repeated after a failure.
-	historiesPerListing = 20_000
-	// maxResolved is how many objects a view of the past remembers the version of.
-	maxResolved = 4096
-)
+// historiesPerListing bounds how much of a listing is repeated after a failure.
+const historiesPerListing = 20_000
 
 // History sums up the versions of an object that has any with data. Its size does not depend on how many there are.
 type History struct {
 	Name string
 	// Oldest and Newest are versions with data. They may be the same.
 	Oldest, Newest Version
+	// Count is how many versions have data.
+	Count int
 	// Deleted says that a delete marker follows Newest.
 	Deleted bool
 }
@@ -77,6 +74,7 @@ func (h *History) add(v Version) {
 	if v.Marker {
 		return
 	}
+	h.Count++
 	if h.Oldest = v; h.Newest.Name == "" {
 		h.Newest = v
 	}
@@ -91,84 +89,29 @@ func FindHistory(ctx context.Context, b Bucket, name string, before time.Time) (
 	return found, err
 }
 
-// past is the Store that Bucket.AsOf returns.
-type past struct {
-	bucket    *s3
-	before    time.Time
-	permanent func(name string) bool
-
-	mu       sync.Mutex
-	resolved map[string]Version
-}
-
-func (s *s3) AsOf(t time.Time, permanent func(name string) bool) Store {
-	// Many stores date versions in whole seconds, and a later version must not pass for an earlier one.
-	return &past{bucket: s, before: t.Truncate(time.Second), permanent: permanent, resolved: map[string]Version{}}
-}
-
-// choose returns the version that stands for an object, if any does.
-func (p *past) choose(h History) (_ Version, exists bool) {
-	if p.permanent(h.Name) {
-		return h.Oldest, true
+// Versions returns the versions that a history sums up, the newest first, or the newest 10,000 of them. before is
+// as in the call that has returned the history.
+func (h History) Versions(ctx context.Context, b Bucket, before time.Time) ([]Version, error) {
+	if h.Count <= 2 {
+		return []Version{h.Newest, h.Oldest}[:h.Count], nil
 	}
-	return h.Newest, !h.Deleted
-}
-
-func (p *past) resolve(ctx context.Context, name string) (Version, error) {
-	p.mu.Lock()
-	v, exists := p.resolved[name]
-	p.mu.Unlock()
-	if exists {
-		return v, nil
-	}
-	h, err := FindHistory(ctx, p.bucket, name, p.before)
-	if err != nil {
-		return Version{}, err
-	}
-	if v, exists = p.choose(h); !exists {
-		return Version{}, fmt.Errorf("read %s: %w", name, atoll.ErrNotExist)
-	}
-	p.remember(v)
-	return v, nil
-}
-
-func (p *past) remember(v Version) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.resolved) >= maxResolved {
-		clear(p.resolved)
-	}
-	p.resolved[v.Name] = v
-}
-
-func (p *past) Get(ctx context.Context, name string, off int64, buf []byte) (n int, size int64, err error) {
-	if err := checkName(name); err != nil {
-		return 0, 0, err
-	}
-	v, err := p.resolve(ctx, name)
-	if err != nil {
-		return 0, 0, err
-	}
-	err = p.bucket.retry(ctx, "read", name, func() (err error) {
-		n, size, err = p.bucket.get(ctx, p.bucket.prefix+name, v.id, off, buf)
-		return err
-	})
-	return n, size, err
-}
-
-func (p *past) List(ctx context.Context, prefix, after string, fn func(Object) bool) error {
-	return ListHistories(ctx, p.bucket, prefix, after, p.before, func(h History) bool {
-		v, exists := p.choose(h)
-		if !exists {
-			return true
+	var versions []Version
+	err := b.ListVersions(ctx, h.Name, "", func() { versions = nil }, func(v Version) bool {
+		if v.Name == h.Name && !v.Marker && (before.IsZero() || v.Modified.Before(before)) {
+			versions = append(versions, v)
 		}
-		p.remember(v)
-		return fn(Object{Name: v.Name, Size: v.Size, Modified: v.Modified, Archived: v.archived})
+		return v.Name == h.Name && len(versions) < maxVersions
 	})
+	return versions, err
 }
 
-func (*past) Put(context.Context, string, []byte) error { return atoll.ErrReadOnly }
-
-func (*past) Delete(context.Context, string) error { return atoll.ErrReadOnly }
-
-func (p *past) Close() error { return p.bucket.Close() }
+// ListData returns the first 10,000 versions with data of the objects whose names have a prefix.
+func ListData(ctx context.Context, b Bucket, prefix string) (versions []Version, err error) {
+	err = b.ListVersions(ctx, prefix, "", func() { versions = nil }, func(v Version) bool {
+		if !v.Marker {
+			versions = append(versions, v)
+		}
+		return len(versions) < maxVersions
+	})
+	return versions, err
+}

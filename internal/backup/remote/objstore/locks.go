@@ -14,6 +14,9 @@ import (
 // ErrNoObjectLock means that a store cannot lock objects.
 var ErrNoObjectLock = fmt.Errorf("the store has no Object Lock: %w", atoll.ErrInvalid)
 
+// ErrGoverned means that a lock in compliance mode would shorten a version's lock in governance mode.
+var ErrGoverned = fmt.Errorf("it has a longer lock in governance mode: %w", atoll.ErrInvalid)
+
 func (s *s3) CheckObjectLock(ctx context.Context) (governance bool, err error) {
 	var state string
 	var mode *minio.RetentionMode
@@ -46,26 +49,57 @@ func (s *s3) Lock(ctx context.Context, v Version, until time.Time) error {
 	if !errors.Is(refusal, atoll.ErrDenied) && !errors.Is(refusal, atoll.ErrInvalid) {
 		return refusal
 	}
+	mode, end, err := s.retention(ctx, v)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %w", refusal, err)
+	case mode == minio.Governance && end.After(until): // In compliance mode, that date could never be corrected.
+		return fmt.Errorf("lock %s, which is retained until %s: %w", v.Name, end.UTC().Format(time.RFC3339), ErrGoverned)
+	case mode == minio.Governance: // S3 counts a change of the mode as a bypass, although this one tightens the lock.
+		return s.retain(ctx, v, until, true)
+	case mode == minio.Compliance && !end.Before(until):
+		return nil
+	}
+	return refusal
+}
+
+func (s *s3) LockedUntil(ctx context.Context, v Version) (time.Time, error) {
+	mode, end, err := s.retention(ctx, v)
+	if mode != minio.Compliance {
+		return time.Time{}, err
+	}
+	return end, nil
+}
+
+// AnyLocked reports whether one of the versions is locked in compliance mode at least until a time.
+func AnyLocked(ctx context.Context, b Bucket, versions []Version, until time.Time) (bool, error) {
+	for _, v := range versions {
+		end, err := b.LockedUntil(ctx, v)
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return false, err
+		}
+		if !end.Before(until) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// retention returns the mode and the end of a version's lock, or zero values if it has none.
+func (s *s3) retention(ctx context.Context, v Version) (minio.RetentionMode, time.Time, error) {
 	var mode *minio.RetentionMode
 	var end *time.Time
 	err := s.retry(ctx, "read the lock of", v.Name, func() (err error) {
 		mode, end, err = s.client.GetObjectRetention(ctx, s.bucket, s.prefix+v.Name, v.id)
 		return err
 	})
-	switch {
-	case errors.Is(err, atoll.ErrInvalid) || err == nil && (mode == nil || end == nil): // It has no lock.
-		return refusal
-	case err != nil:
-		return fmt.Errorf("%w; %w", refusal, err)
-	case *mode == minio.Governance: // S3 counts a change of the mode as a bypass, although this one tightens the lock.
-		if end.After(until) {
-			until = *end
-		}
-		return s.retain(ctx, v, until, true)
-	case *mode == minio.Compliance && !end.Before(until):
-		return nil
+	if errors.Is(err, atoll.ErrInvalid) {
+		return "", time.Time{}, nil
 	}
-	return refusal
+	if err != nil || mode == nil || end == nil {
+		return "", time.Time{}, err
+	}
+	return *mode, *end, nil
 }
 
 func (s *s3) retain(ctx context.Context, v Version, until time.Time, bypass bool) error {

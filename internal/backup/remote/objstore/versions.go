@@ -14,7 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// maxVersions bounds the versions of one object that Purge handles.
+// maxVersions bounds the versions of one object that are handled.
 const maxVersions = 10_000
 
 // Bucket is the part of an S3 store that deals with versioning and Object Lock.
@@ -30,13 +30,16 @@ type Bucket interface {
 	// CheckObjectLock returns ErrNoObjectLock unless the bucket has Object Lock. It reports whether the
 	// bucket's default retention is in governance mode.
 	CheckObjectLock(ctx context.Context) (governance bool, err error)
-	// Lock keeps a version in compliance mode until a time. It never shortens a lock.
+	// Lock keeps a version in compliance mode until a time. It never shortens a lock, so it fails with
+	// ErrGoverned for a version that is locked for longer in governance mode.
 	Lock(ctx context.Context, v Version, until time.Time) error
+	// LockedUntil returns the end of a version's lock in compliance mode, or zero.
+	LockedUntil(ctx context.Context, v Version) (time.Time, error)
 	// Now returns the store's time.
 	Now(ctx context.Context) (time.Time, error)
-	// AsOf returns the objects as they were before a time, by the store's clock, for reading only. It shows the
-	// first version of a permanent object, even if that had been deleted. Closing it closes the bucket's Store.
-	AsOf(t time.Time, permanent func(name string) bool) Store
+	// AsOf returns the objects as they were before a time, by the store's clock, for reading only.
+	// Closing it closes the bucket's Store.
+	AsOf(t time.Time, judge Judge) Store
 }
 
 // Version is a version of an object, or a delete marker.

@@ -1,6 +1,7 @@
 package s3test
 
 import (
+	"bytes"
 	"net/url"
 	"strings"
 	"testing"
@@ -78,4 +79,21 @@ func (s *Server) Destroy(t testing.TB, c objstore.Config) (kept int) {
 		}
 	}
 	return kept
+}
+
+// Backdate stores a version of an object, or a delete marker for nil, and asks MinIO to give it a date. Other
+// servers ignore the date.
+func (s *Server) Backdate(t testing.TB, c objstore.Config, name string, data []byte, date time.Time) {
+	t.Helper()
+	bucket, prefix, _ := strings.Cut(strings.TrimPrefix(c.Address, s.Endpoint+"/"), "/")
+	client, err := s.client()
+	if err == nil && data == nil {
+		err = client.RemoveObject(t.Context(), bucket, prefix+"/"+name, minio.RemoveObjectOptions{Internal: minio.AdvancedRemoveOptions{ReplicationMTime: date}})
+	} else if err == nil {
+		o := minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true, Internal: minio.AdvancedPutOptions{SourceMTime: date}}
+		_, err = client.PutObject(t.Context(), bucket, prefix+"/"+name, bytes.NewReader(data), int64(len(data)), o)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }
