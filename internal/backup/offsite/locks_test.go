@@ -1,13 +1,16 @@
 package offsite
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -119,5 +122,32 @@ func TestRuleNeedsTheCopiesOfListedVersions(t *testing.T) {
 		if stored.Medium, stored.Version = c.medium, c.version; needs(stored) != c.want {
 			t.Errorf("%s@%s: want %v", c.medium, c.version, c.want)
 		}
+	}
+}
+
+func TestCanceledLockingStaysDue(t *testing.T) {
+	ok := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, log, memory := t.Context(), slog.New(slog.DiscardHandler), kv.NewMemory(kv.MemoryOptions{})
+	defer memory.Close()
+	cat, err := catalog.Open(ctx, memory.Client("a"), log)
+	ok(nil, err)
+	defer cat.Close()
+	ok(cat.Init(ctx, catalog.Cluster{Level: catalog.LevelRemoteLocks}))
+	ok(cat.AddRemote(ctx, catalog.Remote{Name: "vault", Kind: catalog.RemoteS3}))
+	rule := catalog.RemoteRule{Name: "r", Remote: "vault", Keep: "daily=1"}
+	rule.Lock = time.Hour
+	ok(cat.AddRemoteRule(ctx, rule))
+
+	r := &Runner{cat: cat, opts: Options{Log: log}}
+	j := &job{RemoteJob: catalog.RemoteJob{Kind: catalog.JobLock, Remote: "vault", Rule: "r", Cancel: true}}
+	ok(r.updateLocks(ctx, j, func(l *catalog.RuleLocks) { l.Pending = false }))
+	r.cleanUp(ctx, j, context.Canceled, false)
+	if rule, err = cat.RemoteRule(ctx, "r"); err != nil || !rule.State.Locks.Pending {
+		t.Errorf("the locks are %+v: %v", rule.State.Locks, err)
 	}
 }

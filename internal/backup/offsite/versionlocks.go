@@ -97,8 +97,11 @@ func (r *Runner) restoreLocks(ctx context.Context, j *job, rec catalog.Medium, c
 		return fmt.Errorf("%q is restored, but not its locks: %w", rec.Name, err)
 	}
 	j.note("locked %s again, until %s", what, wanted[lastToEnd].UTC().Format(time.RFC3339))
+	if len(shortened) > 0 { // The notes may have no space for all of the commands.
+		j.note("a restore locks for at most a year, and within max-lock; that has shortened %d of the locks of %s", len(shortened), rec.Name)
+	}
 	for _, command := range shortened {
-		j.note("a restore locks for at most a year, and within max-lock; the original's date is set by %q", command)
+		j.note("the original's date is set by %q", command)
 	}
 	return nil
 }

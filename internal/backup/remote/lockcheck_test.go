@@ -36,19 +36,19 @@ func backdatedJunk(t *testing.T, s *lockingStore) {
 	check(t, s.r.LockDescription(ctx, s, "cluster", inDays(1)))
 	before, lastYear := s3test.NextSecond(), inDays(-365)
 
-	permanent := s.names(packsPrefix, indexPrefix)
-	for _, name := range permanent {
+	for _, name := range s.names(packsPrefix, indexPrefix) {
 		altered := s.read(name) // A pack keeps its size and its authentic table.
 		altered[len(altered)-1] ^= 1
 		s.server.Backdate(t, s.config, name, altered, lastYear.Add(time.Hour))
 		s.server.Backdate(t, s.config, name, []byte("junk"), lastYear)
-		s.server.Backdate(t, s.config, name, []byte("junk"), time.Now())
 		if oldest := s.history(name).Oldest; !oldest.Modified.Equal(lastYear) {
 			t.Fatalf("the store has not taken the date: %+v", oldest)
 		}
 	}
+	buried := s.names(packsPrefix)[0]
+	check(t, s.r.store.Put(ctx, buried, []byte("junk")))
 	must(s.lockFor(2))(t)
-	if got := s.locked[permanent[0]]; got != 4 {
+	if got := s.locked[buried]; got != 4 {
 		t.Errorf("an extension has locked %d of 4 versions", got)
 	}
 	for _, name := range s.names(refsPrefix, labelsPrefix, clustersPrefix, storeMarker) {
