@@ -18,6 +18,7 @@ package remote
 //	locks/MEDIUM/SEQUENCE-SESSION-UNTIL   a marker: Object Lock keeps all that the copy needs until
 //	                                      that Unix time. Releases up to 0.4.0 ignore it
 //	  the same + -SESSION-NUMBER          so far, it keeps the copy's packs up to that one
+//	  the same + -0                       the copy's index is damaged; it keeps what can be found
 //	clusters/CLUSTER/description          the caller's bytes about a cluster, in gzip; replaced as a
 //	                                      whole. CLUSTER is derived from its ID as MEDIUM is
 //	atoll-tmp/…                           what an interrupted write has left
