@@ -1,13 +1,16 @@
 package offsite
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -98,5 +101,53 @@ func TestOnlyLocksByHandMarkVersions(t *testing.T) {
 	versions := []medium.Version{locked(1, "2026-01-02", ""), locked(2, "2026-02-01", ""), locked(3, "2026-02-01", "daily")}
 	if marked, _ := markedVersions(versions, 0, 3, lockedAt); len(marked) != 1 || marked[0].Number != 2 {
 		t.Errorf("marked %+v", marked)
+	}
+}
+
+func TestRuleNeedsTheCopiesOfListedVersions(t *testing.T) {
+	needs := neededBy("c", "nightly")
+	for _, c := range []struct {
+		medium, version, rule string
+		marks                 []Mark
+		want                  bool
+	}{
+		{"c/1", "4", "nightly", []Mark{{Version: "1"}, {Version: "2"}}, true},
+		{"c/1", "3", "", nil, false},
+		{"c/1", "2", "earlier", nil, true},
+		{"c/1", "1", "", nil, true},
+		{"c/2", "1", "", nil, false},
+		{"d/1", "1", "nightly", nil, false},
+	} {
+		stored := Copy{Meta: Metadata{Rule: c.rule, Marks: c.marks}}
+		if stored.Medium, stored.Version = c.medium, c.version; needs(stored) != c.want {
+			t.Errorf("%s@%s: want %v", c.medium, c.version, c.want)
+		}
+	}
+}
+
+func TestCanceledLockingStaysDue(t *testing.T) {
+	ok := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, log, memory := t.Context(), slog.New(slog.DiscardHandler), kv.NewMemory(kv.MemoryOptions{})
+	defer memory.Close()
+	cat, err := catalog.Open(ctx, memory.Client("a"), log)
+	ok(nil, err)
+	defer cat.Close()
+	ok(cat.Init(ctx, catalog.Cluster{Level: catalog.LevelRemoteLocks}))
+	ok(cat.AddRemote(ctx, catalog.Remote{Name: "vault", Kind: catalog.RemoteS3}))
+	rule := catalog.RemoteRule{Name: "r", Remote: "vault", Keep: "daily=1"}
+	rule.Lock = time.Hour
+	ok(cat.AddRemoteRule(ctx, rule))
+
+	r := &Runner{cat: cat, opts: Options{Log: log}}
+	j := &job{RemoteJob: catalog.RemoteJob{Kind: catalog.JobLock, Remote: "vault", Rule: "r", Cancel: true}}
+	ok(r.updateLocks(ctx, j, func(l *catalog.RuleLocks) { l.Pending = false }))
+	r.cleanUp(ctx, j, context.Canceled, false)
+	if rule, err = cat.RemoteRule(ctx, "r"); err != nil || !rule.State.Locks.Pending {
+		t.Errorf("the locks are %+v: %v", rule.State.Locks, err)
 	}
 }
