@@ -20,6 +20,7 @@ type Caller struct {
 	Name   string
 	Root   bool   // may do anything
 	Viewer bool   // may only look at the cluster
+	SignOn bool   // has logged in as a user of single sign-on
 	Member string // id of the server of the cluster that calls, if one does
 	Roles  []string
 	Dir    string // as auth.Principal.Dir; no request from outside has one

@@ -175,6 +175,11 @@ func (x session) caller() Caller {
 	return x.who
 }
 
+// describe returns what the console keeps of a session.
+func (x session) describe(token string) map[string]any {
+	return map[string]any{"token": token, "user": x.who.Name, "root": x.who.Root, "viewer": x.who.Viewer, "signOn": x.who.SignOn, "expires": x.end}
+}
+
 // tokenOf finds the token of a session in a request.
 func tokenOf(r *http.Request) string {
 	token, _ := strings.CutPrefix(r.Header.Get("Authorization"), bearer)
@@ -225,7 +230,7 @@ func (s *sessions) serveLogin(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.setCookie(w, r, token, int(sessionLife/time.Second))
-	answerJSON(w, map[string]any{"token": token, "user": x.who.Name, "root": x.who.Root, "viewer": x.who.Viewer, "expires": x.end})
+	answerJSON(w, x.describe(token))
 }
 
 func (s *sessions) serveLogout(w http.ResponseWriter, r *http.Request) {

@@ -38,11 +38,12 @@ func WithConnection(ctx context.Context, c net.Conn) context.Context {
 }
 
 // closeOnRevocation closes the connection of a request when its grant ends, until stop is called.
-// Calls about users are spared, because they may end their own caller's grant; the interceptor
+// Calls about users and sign-on are spared, because they may end their own caller's grant; the interceptor
 // refuses one whose body arrives after that.
 func closeOnRevocation(r *http.Request, g *Grant) (stop func() bool) {
 	c, ok := r.Context().Value(connectionKey{}).(net.Conn)
-	if !ok || g == nil || strings.HasPrefix(r.URL.Path, "/"+atollv1connect.UserServiceName+"/") {
+	service, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	if !ok || g == nil || service == atollv1connect.UserServiceName || service == atollv1connect.SignOnServiceName {
 		return func() bool { return false }
 	}
 	life := g.Login

@@ -29,12 +29,13 @@ const (
 	signOnPath       = "/console/sso"
 	beginSignInPath  = signOnPath + "/begin"
 	finishSignInPath = signOnPath + "/finish"
+	signOutPath      = signOnPath + "/logout"
 
 	maxSignInBytes = 16 << 10
 	signInTime     = 45 * time.Second // A step makes up to four requests to the provider.
 )
 
-// SignOn is single sign-on. Anybody may call Label, Begin and Finish.
+// SignOn is single sign-on. Anybody may call Label, Begin, Finish and SignOut.
 type SignOn interface {
 	atollv1connect.SignOnServiceHandler
 	// Label returns the provider's name for people, or "" if there is no provider.
@@ -43,6 +44,14 @@ type SignOn interface {
 	Begin(ctx context.Context, start SignInStart) (SignInFlow, error)
 	// Finish redeems the provider's answer. With an error, the result may have the name of who was refused.
 	Finish(ctx context.Context, answer SignInAnswer) (SignedIn, error)
+	// SignOut ends a password, if the user has it. That needs no other proof, and so works for a suspended user too.
+	SignOut(ctx context.Context, login SignOut) error
+}
+
+// SignOut names a password from a sign-in.
+type SignOut struct {
+	User     string `json:"user"`
+	Password string `json:"password"`
 }
 
 // SignInStart says who wants to sign in.
@@ -97,6 +106,7 @@ func serveSignIn(public *http.ServeMux, o Options, in *sessions) {
 	public.Handle("POST "+beginSignInPath, ownPages.Handler(signInStep(h.begin)))
 	public.HandleFunc("GET "+SignOnCallbackPath, passAnswerOn)
 	public.Handle("POST "+finishSignInPath, ownPages.Handler(signInStep(h.finish)))
+	public.Handle("POST "+signOutPath, ownPages.Handler(signInStep(h.signOut)))
 }
 
 // signInStep decodes a step's request, bounds its time, and sends its result.
@@ -129,6 +139,10 @@ func (h signInHandler) begin(_ http.ResponseWriter, r *http.Request, start SignI
 	return h.signOn.Begin(r.Context(), start)
 }
 
+func (h signInHandler) signOut(_ http.ResponseWriter, r *http.Request, login SignOut) (any, error) {
+	return struct{}{}, h.signOn.SignOut(r.Context(), login)
+}
+
 // finish gives a terminal its password, and the console a session.
 func (h signInHandler) finish(w http.ResponseWriter, r *http.Request, answer SignInAnswer) (any, error) {
 	result, err := h.signOn.Finish(r.Context(), answer)
@@ -143,7 +157,7 @@ func (h signInHandler) finish(w http.ResponseWriter, r *http.Request, answer Sig
 		return nil, err
 	}
 	h.sessions.setCookie(w, r, token, int(sessionLife/time.Second))
-	return map[string]any{"token": token, "user": x.who.Name, "root": x.who.Root, "viewer": x.who.Viewer, "expires": x.end}, nil
+	return x.describe(token), nil
 }
 
 // passAnswerOn sends the browser to the console, or to the terminal that waits on the browser's own machine.
@@ -175,6 +189,11 @@ func (c *Client) BeginSignIn(ctx context.Context, start SignInStart) (flow SignI
 func (c *Client) FinishSignIn(ctx context.Context, answer SignInAnswer) (result SignedIn, err error) {
 	err = c.postJSON(ctx, finishSignInPath, answer, &result)
 	return result, err
+}
+
+// SignOut ends a password from a sign-in. It needs no credential.
+func (c *Client) SignOut(ctx context.Context, login SignOut) error {
+	return c.postJSON(ctx, signOutPath, login, &struct{}{})
 }
 
 func (c *Client) postJSON(ctx context.Context, path string, request, result any) error {

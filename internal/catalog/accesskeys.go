@@ -72,9 +72,9 @@ type AccessKey struct {
 // Expired reports whether the key's time has passed.
 func (k *AccessKey) Expired(now time.Time) bool { return !k.Expires.IsZero() && !now.Before(k.Expires) }
 
-// BelongsTo reports whether the key was made for this very user, and that user is not suspended.
+// BelongsTo reports whether the key was made for this very user.
 func (k *AccessKey) BelongsTo(u User) bool {
-	return k.User == u.Name && (u.Name == Root || k.UserCreated.Equal(u.Created)) && !u.Suspended()
+	return k.User == u.Name && (u.Name == Root || k.UserCreated.Equal(u.Created))
 }
 
 // binding takes the place of a medium's ID in the wrapped key, and so ties that to this record.

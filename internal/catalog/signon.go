@@ -46,6 +46,8 @@ type Provider struct {
 	Recheck   time.Duration `json:"recheck,omitempty"`   // The provider is asked about each account this often.
 	Grace     time.Duration `json:"grace,omitempty"`     // An account works this long without an answer.
 	LoginLife time.Duration `json:"loginLife,omitempty"` // A Login lasts this long.
+
+	AllowNoRefresh bool `json:"allowNoRefresh,omitempty"` // A sign-in needs no refresh token.
 }
 
 // SignOn binds a user to an account at a provider. Such a user is strict, and its Hash is a random mark that matches
@@ -67,10 +69,25 @@ type Login struct {
 // Suspended reports whether every credential of the user must be refused.
 func (u *User) Suspended() bool { return u.SignOn != nil && u.SignOn.Suspended != "" }
 
+// Account returns the issuer and the subject of a user of single sign-on, and "" for a local user. Unlike a name, which
+// people may choose themselves, it stands for the same person in every cluster.
+func (u *User) Account() string {
+	if u.SignOn == nil {
+		return ""
+	}
+	return AccountOf(u.SignOn.Issuer, u.SignOn.Subject)
+}
+
+// AccountOf returns User.Account for a subject of an issuer. MiMei derives IDs from it, so it never changes.
+func AccountOf(issuer, subject string) string {
+	return fmt.Sprintf("%d:%s %s", len(issuer), issuer, subject)
+}
+
 // SignOnCheck is the state of the leader's questions about a user. It changes often, so it is not part of the user's record.
 type SignOnCheck struct {
 	UserCreated  time.Time `json:"userCreated"`            // The time tells the user from a later one of the same name.
 	RefreshToken string    `json:"refreshToken,omitempty"` // The provider accepts it only with the client secret.
+	ClientID     string    `json:"clientID,omitempty"`     // RefreshToken was issued to this client.
 	Confirmed    time.Time `json:"confirmed,omitzero"`     // The provider last admitted the user then.
 	Asked        time.Time `json:"asked,omitzero"`
 	Settings     time.Time `json:"settings,omitzero"` // This was Provider.Set when the user was last asked about.

@@ -14,10 +14,13 @@ func TestGoldenSignOn(t *testing.T) {
 	records := []any{
 		&Overrides{Provider: &Provider{
 			Set: at, Issuer: "i", ClientID: "c", CA: "ca", Label: "l", ConsoleURLs: []string{"u"}, Scopes: []string{"s"}, NameClaim: "n", GroupsClaim: "g",
-			Admins: []string{"a"}, Users: []string{"u"}, Viewers: []string{"v"}, Recheck: 1, Grace: 2, LoginLife: 3,
+			Admins: []string{"a"}, Users: []string{"u"}, Viewers: []string{"v"}, Recheck: 1, Grace: 2, LoginLife: 3, AllowNoRefresh: true,
 		}},
 		&User{Name: "u", Hash: "h", Strict: true, Created: at, SignOn: &SignOn{Issuer: "i", Subject: "s", Suspended: "why", Logins: []Login{{Sum: []byte{1}, Expires: at}}}},
-		&SignOnCheck{UserCreated: at, RefreshToken: "r", Confirmed: at, Asked: at, Settings: at, Failure: "f"},
+		&SignOnCheck{UserCreated: at, RefreshToken: "r", ClientID: "c", Confirmed: at, Asked: at, Settings: at, Failure: "f"},
+	}
+	if got := records[1].(*User).Account(); got != "1:i s" {
+		t.Errorf("the account is %q", got)
 	}
 	const path = "testdata/signon.jsonl"
 	var written string

@@ -12111,24 +12111,25 @@ func (x *SignOnAccount) GetSuspended() string {
 }
 
 type IdentityProvider struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Issuer        string                 `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"` // an https URL, exactly as in the provider's tokens
-	ClientId      string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	ConsoleUrls   []string               `protobuf:"bytes,3,rep,name=console_urls,json=consoleUrls,proto3" json:"console_urls,omitempty"` // where browsers reach the console; terminals use the first
-	Admins        []string               `protobuf:"bytes,4,rep,name=admins,proto3" json:"admins,omitempty"`                              // these three are values of groups_claim; nobody else may enter
-	Users         []string               `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`
-	Viewers       []string               `protobuf:"bytes,6,rep,name=viewers,proto3" json:"viewers,omitempty"`
-	GroupsClaim   string                 `protobuf:"bytes,7,opt,name=groups_claim,json=groupsClaim,proto3" json:"groups_claim,omitempty"`     // default "groups"; dots lead into objects
-	NameClaim     string                 `protobuf:"bytes,8,opt,name=name_claim,json=nameClaim,proto3" json:"name_claim,omitempty"`           // default "preferred_username"
-	Scopes        []string               `protobuf:"bytes,9,rep,name=scopes,proto3" json:"scopes,omitempty"`                                  // besides "openid"; default "profile", "email" and "offline_access"
-	Ca            string                 `protobuf:"bytes,10,opt,name=ca,proto3" json:"ca,omitempty"`                                         // certificates in PEM that replace the system's
-	Label         string                 `protobuf:"bytes,11,opt,name=label,proto3" json:"label,omitempty"`                                   // on the login page; default: the issuer's host
-	Recheck       *durationpb.Duration   `protobuf:"bytes,12,opt,name=recheck,proto3" json:"recheck,omitempty"`                               // how often the provider is asked about each user; default 5 minutes
-	Grace         *durationpb.Duration   `protobuf:"bytes,13,opt,name=grace,proto3" json:"grace,omitempty"`                                   // how long a user works without its answer; default 24 hours
-	LoginLife     *durationpb.Duration   `protobuf:"bytes,14,opt,name=login_life,json=loginLife,proto3" json:"login_life,omitempty"`          // of a password from "atoll login"; default 30 days
-	RedirectUris  []string               `protobuf:"bytes,15,rep,name=redirect_uris,json=redirectUris,proto3" json:"redirect_uris,omitempty"` // only in responses: to register at the provider
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Issuer         string                 `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"` // an https URL, exactly as in the provider's tokens
+	ClientId       string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	ConsoleUrls    []string               `protobuf:"bytes,3,rep,name=console_urls,json=consoleUrls,proto3" json:"console_urls,omitempty"` // where browsers reach the console; terminals use the first
+	Admins         []string               `protobuf:"bytes,4,rep,name=admins,proto3" json:"admins,omitempty"`                              // these three are values of groups_claim; nobody else may enter
+	Users          []string               `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`
+	Viewers        []string               `protobuf:"bytes,6,rep,name=viewers,proto3" json:"viewers,omitempty"`
+	GroupsClaim    string                 `protobuf:"bytes,7,opt,name=groups_claim,json=groupsClaim,proto3" json:"groups_claim,omitempty"`              // default "groups"; dots lead into objects
+	NameClaim      string                 `protobuf:"bytes,8,opt,name=name_claim,json=nameClaim,proto3" json:"name_claim,omitempty"`                    // default "preferred_username"
+	Scopes         []string               `protobuf:"bytes,9,rep,name=scopes,proto3" json:"scopes,omitempty"`                                           // besides "openid"; default "profile", "email" and "offline_access"
+	Ca             string                 `protobuf:"bytes,10,opt,name=ca,proto3" json:"ca,omitempty"`                                                  // certificates in PEM that replace the system's
+	Label          string                 `protobuf:"bytes,11,opt,name=label,proto3" json:"label,omitempty"`                                            // on the login page; default: the issuer's host
+	Recheck        *durationpb.Duration   `protobuf:"bytes,12,opt,name=recheck,proto3" json:"recheck,omitempty"`                                        // how often the provider is asked about each user; default 5 minutes
+	Grace          *durationpb.Duration   `protobuf:"bytes,13,opt,name=grace,proto3" json:"grace,omitempty"`                                            // how long a user works without its answer; default 24 hours
+	LoginLife      *durationpb.Duration   `protobuf:"bytes,14,opt,name=login_life,json=loginLife,proto3" json:"login_life,omitempty"`                   // of a password from "atoll login"; default 30 days
+	RedirectUris   []string               `protobuf:"bytes,15,rep,name=redirect_uris,json=redirectUris,proto3" json:"redirect_uris,omitempty"`          // only in responses: to register at the provider
+	AllowNoRefresh bool                   `protobuf:"varint,16,opt,name=allow_no_refresh,json=allowNoRefresh,proto3" json:"allow_no_refresh,omitempty"` // accept a sign-in without a refresh token; only grace then ends the access
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *IdentityProvider) Reset() {
@@ -12264,6 +12265,13 @@ func (x *IdentityProvider) GetRedirectUris() []string {
 		return x.RedirectUris
 	}
 	return nil
+}
+
+func (x *IdentityProvider) GetAllowNoRefresh() bool {
+	if x != nil {
+		return x.AllowNoRefresh
+	}
+	return false
 }
 
 type GetIdentityProviderRequest struct {
@@ -18455,8 +18463,9 @@ type MirrorMedium struct {
 	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	Cache         string                 `protobuf:"bytes,4,opt,name=cache,proto3" json:"cache,omitempty"`
 	Properties    map[string]string      `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Encrypted     bool                   `protobuf:"varint,6,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // at rest
-	Settings      string                 `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`    // The medium's settings as JSON. They take precedence over fields 3 to 5.
+	Encrypted     bool                   `protobuf:"varint,6,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                          // at rest
+	Settings      string                 `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`                             // The medium's settings as JSON. They take precedence over fields 3 to 5.
+	OwnerAccount  string                 `protobuf:"bytes,8,opt,name=owner_account,json=ownerAccount,proto3" json:"owner_account,omitempty"` // The owner's issuer and subject, if it is a user of single sign-on.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -18536,6 +18545,13 @@ func (x *MirrorMedium) GetEncrypted() bool {
 func (x *MirrorMedium) GetSettings() string {
 	if x != nil {
 		return x.Settings
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetOwnerAccount() string {
+	if x != nil {
+		return x.OwnerAccount
 	}
 	return ""
 }
@@ -21660,7 +21676,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSignOnAccount\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1c\n" +
-	"\tsuspended\x18\x03 \x01(\tR\tsuspended\"\xf7\x03\n" +
+	"\tsuspended\x18\x03 \x01(\tR\tsuspended\"\xa1\x04\n" +
 	"\x10IdentityProvider\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
@@ -21679,7 +21695,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05grace\x18\r \x01(\v2\x19.google.protobuf.DurationR\x05grace\x128\n" +
 	"\n" +
 	"login_life\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tloginLife\x12#\n" +
-	"\rredirect_uris\x18\x0f \x03(\tR\fredirectUris\"\x1c\n" +
+	"\rredirect_uris\x18\x0f \x03(\tR\fredirectUris\x12(\n" +
+	"\x10allow_no_refresh\x18\x10 \x01(\bR\x0eallowNoRefresh\"\x1c\n" +
 	"\x1aGetIdentityProviderRequest\"y\n" +
 	"\x1aSetIdentityProviderRequest\x126\n" +
 	"\bprovider\x18\x01 \x01(\v2\x1a.atoll.v1.IdentityProviderR\bprovider\x12#\n" +
@@ -22173,7 +22190,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\"S\n" +
 	"\x13ShareMirrorResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
-	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\xcd\x02\n" +
+	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\xf2\x02\n" +
 	"\fMirrorMedium\x12.\n" +
 	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12 \n" +
@@ -22183,7 +22200,8 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\x05 \x03(\v2&.atoll.v1.MirrorMedium.PropertiesEntryR\n" +
 	"properties\x12\x1c\n" +
 	"\tencrypted\x18\x06 \x01(\bR\tencrypted\x12\x1a\n" +
-	"\bsettings\x18\a \x01(\tR\bsettings\x1a=\n" +
+	"\bsettings\x18\a \x01(\tR\bsettings\x12#\n" +
+	"\rowner_account\x18\b \x01(\tR\fownerAccount\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x01\n" +

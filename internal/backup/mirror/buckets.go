@@ -38,6 +38,7 @@ type offeredBucket struct {
 	Enabled bool                `json:"enabled,omitempty"`
 	Owner   catalog.MirrorOwner `json:"owner"`
 	Rules   string              `json:"rules,omitempty"`
+	Account string              `json:"account,omitempty"` // This is catalog.User.Account of the owner.
 }
 
 // offerBuckets returns the JSON of a bucketOffer, or "" if the mirror has no buckets.
@@ -58,7 +59,7 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 		}
 		offer.Buckets = append(offer.Buckets, offeredBucket{
 			Index: i, Name: rec.Name, Enabled: settings.IsBucket(rec), Rules: settings.BucketRules.Of(rec),
-			Owner: catalog.MirrorOwner{Name: name, Strict: u.Strict, Directory: u.Directory},
+			Owner: catalog.MirrorOwner{Name: name, Strict: u.Strict, Directory: u.Directory}, Account: u.Account(),
 		})
 	}
 	if len(offer.Buckets) == 0 {
@@ -115,7 +116,7 @@ func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried
 			}
 			users[k.User] = u
 		}
-		if !k.Usable(u) || u.Name != b.Owner.Name && !u.Admin {
+		if !k.Usable(u) || u.Suspended() || u.Name != b.Owner.Name && !u.Admin {
 			continue
 		}
 		c, err := k.Carried(g.media.MediumOptions().Keys)
@@ -208,7 +209,7 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 		}
 		next := rec
 		if b.Owner.Name != cmp.Or(rec.Owner, catalog.Root) {
-			next.Owner, err = b.Owner.Name, g.opts.Control.CheckReserved(ctx, rec.Name, b.Owner.Name)
+			next.Owner, err = b.Owner.Name, g.checkOwner(ctx, rec.Name, b.Owner.Name, b.Account)
 		}
 		settings.BucketRules.Set(&next, b.Rules)
 		if err = cmp.Or(err, settings.ChangeProperties(&next, map[string]string{api.BucketProperty: enabled})); err != nil {

@@ -149,7 +149,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 	recs := make([]catalog.Medium, len(names))
 	for i, x := range media {
 		l := layoutOf(x.Layout)
-		if err := errors.Join(ingest.CheckLayout(g.cat, l), catalog.CheckUserName(x.Owner), g.opts.Control.CheckReserved(ctx, names[i], x.Owner)); err != nil {
+		if err := errors.Join(ingest.CheckLayout(g.cat, l), catalog.CheckUserName(x.Owner), g.checkOwner(ctx, names[i], x.Owner, x.OwnerAccount)); err != nil {
 			return m, fmt.Errorf("mirror %q: %w", names[i], err)
 		}
 		recs[i] = catalog.Medium{ID: g.cat.NextMediumID(), Name: names[i], Kind: l.Kind, Size: l.Size, Owner: x.Owner}
@@ -227,10 +227,14 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 		if err != nil {
 			return nil, err
 		}
+		account, err := g.accountOf(ctx, rec.Owner)
+		if err != nil {
+			return nil, err
+		}
 		m.Media = append(m.Media, rec.ID)
 		out.Media = append(out.Media, &atollv1.MirrorMedium{
 			Layout: layoutMessage(ingest.LayoutOf(g.cat, rec)), Owner: rec.Owner, Description: s.Description, Cache: s.Cache, Properties: s.Properties,
-			Encrypted: s.Encrypted, Settings: string(encoded),
+			Encrypted: s.Encrypted, Settings: string(encoded), OwnerAccount: account,
 		})
 	}
 	if old, err := g.cat.Mirror(ctx, m.Name); err == nil && old.Peer == m.Peer && old.Role == m.Role && slices.Equal(old.Media, m.Media) {

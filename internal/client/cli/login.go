@@ -225,8 +225,8 @@ func (a *App) logoutCommand() *cobra.Command {
 		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
 		defer cancel()
 		r, err := c.SignOn.EndLogins(ctx, request)
-		if errors.Is(err, atoll.ErrDenied) && !all { // The server accepts this login no longer.
-			r, err = &atollv1.EndLoginsResponse{}, nil
+		if errors.Is(err, atoll.ErrDenied) && !all { // The password may work again after a suspension.
+			r, err = &atollv1.EndLoginsResponse{}, c.SignOut(ctx, api.SignOut{User: login.User, Password: login.Password})
 		}
 		if err == nil {
 			err = a.ForgetLogin()
@@ -234,7 +234,12 @@ func (a *App) logoutCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() { fmt.Fprintf(a.Out, "%s is signed out\n", client.Printable(login.User)) })
+		return a.Show(r, func() {
+			fmt.Fprintf(a.Out, "%s is signed out\n", client.Printable(login.User))
+			if !all {
+				a.Hint("mounts, connections and sessions that are open stay; %q ends those too", "atoll logout --all")
+			}
+		})
 	}
 	return cmd
 }

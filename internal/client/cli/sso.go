@@ -28,14 +28,15 @@ func (a *App) ssoCommand() *cobra.Command {
 }
 
 func (a *App) ssoSet() *cobra.Command {
-	var newSecret bool
+	var newSecret, allowNoRefresh bool
 	cmd := &cobra.Command{
 		Use:   "set",
 		Short: "Set the identity provider, or change its settings",
 		Long: `Set the identity provider, or change only the settings that are named. For a new
 issuer, client ID or CA, the client secret is prompted for, or read from the
 first line of standard input, and tried at the provider. Repeat a flag to give
-several values. An empty value empties a list or restores a default.`,
+several values, which replace the former ones. An empty value empties a list or
+restores a default.`,
 		Example: `  atoll sso set --issuer https://id.example.com/realms/team --client-id atoll \
     --console-url https://storage.example.com:7400 --admins ops --users staff
   atoll sso set --recheck 1m --grace 4h`,
@@ -54,6 +55,7 @@ several values. An empty value empties a list or restores a default.`,
 	f.StringArray("scope", nil, "a scope to ask for besides openid (default profile, email and offline_access)")
 	f.String("provider-ca", "", "file with the CA certificates (PEM) of the provider, in place of the system's")
 	f.String("label", "", "the provider's name on the login page (default: its host)")
+	f.BoolVar(&allowNoRefresh, "allow-no-refresh", false, "accept sign-ins without a refresh token; a removed person then stays for --grace")
 	var recheck, grace, loginLife time.Duration
 	client.DurationVar(f, &recheck, "recheck", 0, "how often the provider is asked about each user (default 5m)")
 	client.DurationVar(f, &grace, "grace", 0, "how long a user works without the provider's answer (default 24h)")
@@ -78,6 +80,9 @@ several values. An empty value empties a list or restores a default.`,
 				if f.Changed(name) {
 					*d.field = durationpb.New(d.value)
 				}
+			}
+			if f.Changed("allow-no-refresh") {
+				p.AllowNoRefresh = allowNoRefresh
 			}
 			if p.Issuer == "" || p.ClientId == "" || len(p.ConsoleUrls) == 0 {
 				return client.Usagef("an identity provider needs --issuer, --client-id and --console-url")
@@ -128,7 +133,7 @@ func (a *App) showProvider(p *atollv1.IdentityProvider) error {
 			{"groups-claim", p.GroupsClaim}, {"name-claim", p.NameClaim}, {"scope", list(p.Scopes)},
 			{"provider-ca", map[bool]string{true: "set", false: "the system's"}[p.Ca != ""]}, {"label", cmp.Or(p.Label, "-")},
 			{"recheck", atoll.FormatDuration(p.Recheck.AsDuration())}, {"grace", atoll.FormatDuration(p.Grace.AsDuration())},
-			{"login-life", atoll.FormatDuration(p.LoginLife.AsDuration())},
+			{"login-life", atoll.FormatDuration(p.LoginLife.AsDuration())}, {"allow-no-refresh", yesNo(p.AllowNoRefresh)},
 		})
 	})
 }

@@ -71,6 +71,7 @@ func stampOf(u catalog.User) string {
 func (l *Service) callerOf(u catalog.User) api.Caller {
 	account, login, attachments := termsOf(u)
 	who := PrincipalOf(u).Caller()
+	who.SignOn = u.SignOn != nil
 	who.Grant = &api.Grant{Account: l.lifetime(account), Login: l.lifetime(login), Attachments: l.lifetime(attachments), Stamp: stampOf(u)}
 	return who
 }

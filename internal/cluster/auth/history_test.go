@@ -2,6 +2,7 @@ package auth_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
@@ -107,7 +109,7 @@ func startHistory(t *testing.T, seed uint64) *history {
 	}
 	ctx, ok := t.Context(), clienttest.Succeeds(t)
 	for _, name := range []string{"anna", "bert", "cleo"} {
-		h.users = append(h.users, &account{name: name})
+		h.users = append(h.users, &account{name: name, signsOn: name != "cleo"})
 		h.addUser(h.users[len(h.users)-1])
 	}
 	for i, name := range []string{"one", "two"} {
@@ -138,8 +140,36 @@ func pick[T any](h *history, all []T) T { return all[h.random.IntN(len(all))] }
 func passwordOf(u *account) string { return fmt.Sprint("secret", u.passwords) }
 
 func (h *history) addUser(u *account) {
-	clienttest.Succeeds(h.t)(h.root.Users.CreateUser(h.t.Context(), &atollv1.CreateUserRequest{Name: u.name, Password: passwordOf(u)}))
+	if u.signsOn {
+		clienttest.Succeeds(h.t)(h.servers[0].Env().Catalog.CreateUser(h.t.Context(), signedOn(catalog.User{Name: u.name}, u)))
+	} else {
+		clienttest.Succeeds(h.t)(h.root.Users.CreateUser(h.t.Context(), &atollv1.CreateUserRequest{Name: u.name, Password: passwordOf(u)}))
+	}
 	u.exists, h.certificates[u] = true, clienttest.UserTLS(h.t, h.servers[0], u.name)
+}
+
+// signedOn returns the record that single sign-on would store for u. A suspension keeps the mark here, so that it
+// alone must end the access.
+func signedOn(rec catalog.User, u *account) catalog.User {
+	sum := sha256.Sum256([]byte(passwordOf(u)))
+	rec.Hash, rec.Strict, rec.Admin, rec.Viewer = fmt.Sprint("sso-", u.passwords), true, u.admin, u.viewer
+	rec.SignOn = &catalog.SignOn{Issuer: "https://id.test", Subject: u.name, Logins: []catalog.Login{{Sum: sum[:], Expires: time.Now().AddDate(1, 0, 0)}}}
+	if u.suspended {
+		rec.SignOn.Suspended = "the test says so"
+	}
+	return rec
+}
+
+// update makes a change that the model has made to u. A local user's change is r.
+func (h *history) update(u *account, r *atollv1.UpdateUserRequest) {
+	ctx, ok, cat := h.t.Context(), clienttest.Succeeds(h.t), h.servers[0].Env().Catalog
+	if !u.signsOn {
+		ok(h.root.Users.UpdateUser(ctx, r))
+		return
+	}
+	rec, err := cat.User(ctx, u.name)
+	clienttest.NoError(h.t, err)
+	ok(cat.UpdateUser(ctx, signedOn(rec, u)))
 }
 
 // change makes one random change, and describes it.
@@ -147,7 +177,7 @@ func (h *history) change() string {
 	ctx, ok := h.t.Context(), clienttest.Succeeds(h.t)
 	for {
 		u, o := pick(h, h.users), pick(h, slices.Concat(h.dirs, h.media))
-		switch n := h.random.IntN(24); {
+		switch n := h.random.IntN(27); {
 		case !u.exists:
 			h.addUser(u)
 			return "add " + u.name
@@ -156,9 +186,17 @@ func (h *history) change() string {
 			o.trashed = false
 			return "restore " + o.path()
 		case u.admin:
-			ok(h.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: u.name, Admin: new(bool)}))
 			u.admin, u.demotions = false, u.demotions+1
+			h.update(u, &atollv1.UpdateUserRequest{Name: u.name, Admin: new(bool)})
 			return "demote " + u.name
+		case u.suspended || u.viewer:
+			u.suspended, u.viewer = false, false
+			h.update(u, nil)
+			return "admit " + u.name
+		case n >= 24 && u.signsOn:
+			u.suspended, u.viewer = n > 24, n == 24
+			h.update(u, nil)
+			return fmt.Sprint("make ", u.name, " suspended ", u.suspended, ", a viewer ", u.viewer)
 		case n < 12 && u != o.owner:
 			l := level(h.random.IntN(3))
 			ok(h.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: o.path(), User: u.name, Access: l.String()}))
@@ -186,11 +224,11 @@ func (h *history) change() string {
 		case n == 20, n == 21:
 			u.passwords++
 			password := passwordOf(u)
-			ok(h.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: u.name, Password: &password}))
+			h.update(u, &atollv1.UpdateUserRequest{Name: u.name, Password: &password})
 			return "new password of " + u.name
 		case n == 22:
 			u.admin = true
-			ok(h.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: u.name, Admin: &u.admin}))
+			h.update(u, &atollv1.UpdateUserRequest{Name: u.name, Admin: &u.admin})
 			return "promote " + u.name
 		case n == 23:
 			ok(h.root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: u.name}))

@@ -17,6 +17,7 @@ func (l level) String() string { return [...]string{"none", "read", "write"}[l] 
 type account struct {
 	name                           string
 	exists, admin                  bool
+	signsOn, suspended, viewer     bool // Only a user of single sign-on can become one of the others.
 	removals, passwords, demotions int
 }
 
@@ -39,7 +40,7 @@ func (o *object) path() string {
 // level is the manual's rule of who may do what.
 func (o *object) level(u *account) level {
 	switch {
-	case !u.exists:
+	case !u.exists, u.suspended, u.viewer:
 		return none
 	case u.admin || u == o.owner:
 		return write

@@ -2,12 +2,14 @@ package signon
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -47,17 +49,21 @@ func suspend(u *catalog.User, why string) (event string) {
 	return "suspended, because " + why
 }
 
-// reject is suspend for the provider's own decision, which also ends the user's logins for good.
+// reject is suspend for the provider's refusal of the person, which also ends the user's logins for good.
 func reject(u *catalog.User, why string) (event string) {
 	u.SignOn.Logins = nil
 	return suspend(u, why)
 }
 
 // assign gives a user the role that the provider has just confirmed. Its result is as that of suspend.
-func assign(u *catalog.User, r role) (event string) {
+// A missing group may be a mistake in the settings, so it costs the logins only once the grace period is over.
+func assign(u *catalog.User, r role, graceOver bool) (event string) {
+	if graceOver && u.SignOn.Suspended == noGroup && len(u.SignOn.Logins) > 0 {
+		u.SignOn.Logins, event = nil, "its passwords are deleted, because it has had no group for the grace period"
+	}
 	switch before := roleOf(*u); {
 	case r == noRole:
-		return reject(u, noGroup)
+		return cmp.Or(suspend(u, noGroup), event)
 	case u.Suspended():
 		event = fmt.Sprint("no longer suspended; the role is ", r)
 		newMark(u)
@@ -86,7 +92,7 @@ func (s *Service) admit(ctx context.Context, p *catalog.Provider, who person, re
 	var result api.SignedIn
 	var event string
 	err := retryConflicts(func() error {
-		result = api.SignedIn{User: fmt.Sprintf("%.100s", who.name), Role: who.role.String()}
+		event, result = "", api.SignedIn{User: fmt.Sprintf("%.100s", who.name), Role: who.role.String()}
 		u, err := s.account(ctx, p, who)
 		if err != nil {
 			return err
@@ -96,11 +102,19 @@ func (s *Service) admit(ctx context.Context, p *catalog.Provider, who person, re
 			return err
 		}
 		now := s.now()
-		if refreshToken != "" || !check.UserCreated.Equal(u.Created) { // Some providers issue one only with the first consent.
-			check.RefreshToken = refreshToken
+		check = s.withUnsaved(u.Name, check)
+		if refreshToken != "" || !check.UserCreated.Equal(u.Created) || check.ClientID != p.ClientID { // Some providers issue one only with the first consent.
+			check.RefreshToken, check.ClientID = refreshToken, p.ClientID
 		}
-		check.Asked, check.Confirmed, check.Settings, check.Failure = now, now, p.Set, ""
-		result.User, event = u.Name, assign(&u, who.role)
+		if check.RefreshToken == "" && who.role != noRole && !p.AllowNoRefresh { // The person can take the scope out of the browser's URL.
+			return api.WithHint(fmt.Errorf("%s, without which the cluster cannot ask about the user again: %w", noRefreshToken, atoll.ErrDenied),
+				`allow offline access; or an administrator runs "atoll sso set --allow-no-refresh"`)
+		}
+		result.User, event = u.Name, assign(&u, who.role, s.graceOver(p, check))
+		check.Asked, check.Settings, check.Failure = now, p.Set, ""
+		if who.role != noRole {
+			check.Confirmed = now
+		}
 		if u.Rev == 0 {
 			event = fmt.Sprintf("created as %s for the subject %q of %s", who.role, who.subject, p.Issuer)
 		}
@@ -110,12 +124,9 @@ func (s *Service) admit(ctx context.Context, p *catalog.Provider, who person, re
 		}
 		return s.cat.SaveSignOn(ctx, u, event != "" || result.Password != "", &check)
 	})
-	if err != nil {
-		return api.SignedIn{User: result.User}, err
-	}
 	ctx = api.WithCaller(ctx, api.Caller{Name: result.User})
-	if event != "" {
-		s.note(ctx, "", result.User, event)
+	if s.noteWrite(ctx, "", result.User, event, err); err != nil {
+		return api.SignedIn{User: result.User}, err
 	}
 	if who.role == noRole {
 		return result, notAdmitted(p, who)
@@ -137,7 +148,7 @@ func (s *Service) account(ctx context.Context, p *catalog.Provider, who person) 
 	}
 	accounts, taken := 0, false
 	for _, u := range users {
-		taken = taken || u.Name == who.name
+		taken = taken || strings.EqualFold(u.Name, who.name)
 		if u.SignOn == nil {
 			continue
 		}
@@ -152,7 +163,7 @@ func (s *Service) account(ctx context.Context, p *catalog.Provider, who person) 
 	case accounts >= maxAccounts:
 		err = api.WithHint(fmt.Errorf("the cluster has %d users of single sign-on, which is the limit: %w", accounts, atoll.ErrDenied), "ask an administrator to remove some")
 	case who.name == "":
-		err = api.WithHint(fmt.Errorf("the identity provider sends no claim %q to name the user by: %w", p.NameClaim, atoll.ErrDenied),
+		err = api.WithHint(fmt.Errorf("the identity provider sends no claim %q to name the user by, or has not verified that address: %w", p.NameClaim, atoll.ErrDenied),
 			`an administrator chooses another with "atoll sso set --name-claim"`)
 	case taken:
 		err = nameTaken(who.name, "another user has it")
@@ -193,9 +204,30 @@ func (s *Service) checkName(ctx context.Context, name string) error {
 
 // EndLogins implements api.SignOn.
 func (s *Service) EndLogins(ctx context.Context, r *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
-	sum := sha256.Sum256([]byte(r.Password))
-	return &atollv1.EndLoginsResponse{}, retryConflicts(func() error {
-		u, err := s.cat.User(ctx, r.User)
+	_, err := s.endLogins(ctx, r.User, r.Password)
+	return &atollv1.EndLoginsResponse{}, err
+}
+
+// SignOut implements api.SignOn. Its result does not tell whether the user or the password exists.
+func (s *Service) SignOut(ctx context.Context, login api.SignOut) error {
+	if login.Password == "" {
+		return invalid("sign out: the password is missing")
+	}
+	ended, err := s.endLogins(context.WithoutCancel(ctx), login.User, login.Password)
+	if ended {
+		s.noteWrite(api.WithCaller(ctx, api.Caller{Name: login.User}), "", login.User, "signed out from a terminal", err)
+	}
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return nil
+	}
+	return err
+}
+
+// endLogins ends one password, or without one all of them and what they have opened. found reports whether there was anything to write.
+func (s *Service) endLogins(ctx context.Context, name, password string) (found bool, err error) {
+	sum := sha256.Sum256([]byte(password))
+	err = retryConflicts(func() error {
+		u, err := s.cat.User(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -203,13 +235,15 @@ func (s *Service) EndLogins(ctx context.Context, r *atollv1.EndLoginsRequest) (*
 			return api.WithHint(invalid("user %q is a local user", u.Name), fmt.Sprintf("%q ends its connections", "atoll user passwd "+u.Name))
 		}
 		before := len(u.SignOn.Logins)
-		u.SignOn.Logins = slices.DeleteFunc(u.SignOn.Logins, func(l catalog.Login) bool { return r.Password == "" || bytes.Equal(l.Sum, sum[:]) })
-		if r.Password == "" {
+		u.SignOn.Logins = slices.DeleteFunc(u.SignOn.Logins, func(l catalog.Login) bool { return password == "" || bytes.Equal(l.Sum, sum[:]) })
+		if password == "" {
 			newMark(&u)
 		} else if len(u.SignOn.Logins) == before { // Needless writes would compete with the user's suspension.
 			return nil
 		}
+		found = true
 		_, err = s.cat.UpdateUser(ctx, u)
 		return err
 	})
+	return found, err
 }

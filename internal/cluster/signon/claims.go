@@ -66,12 +66,17 @@ func (c claims) over(others claims) claims {
 	return all
 }
 
-// groups returns the texts in a claim, which is one text or a list.
-func (c claims) groups(name string) (groups []string) {
-	if name == "email" && c["email_verified"] != true { // At many providers, people type in their own address.
+// trusted is lookup, but returns nil for an address that is not verified. At many providers, people type in their own.
+func (c claims) trusted(name string) any {
+	if name == "email" && c["email_verified"] != true {
 		return nil
 	}
-	value := c.lookup(name)
+	return c.lookup(name)
+}
+
+// groups returns the texts in a claim, which is one text or a list.
+func (c claims) groups(name string) (groups []string) {
+	value := c.trusted(name)
 	list, isList := value.([]any)
 	if !isList {
 		list = []any{value}
@@ -87,7 +92,7 @@ func (c claims) groups(name string) (groups []string) {
 // person applies the settings to the claims about a subject.
 func (c claims) person(p *catalog.Provider, subject string) person {
 	who := person{subject: subject, groups: c.groups(p.GroupsClaim)}
-	who.name, _ = c.lookup(p.NameClaim).(string)
+	who.name, _ = c.trusted(p.NameClaim).(string)
 	for r, admitted := range [...][]string{viewerRole: p.Viewers, userRole: p.Users, adminRole: p.Admins} {
 		if slices.ContainsFunc(who.groups, func(group string) bool { return slices.Contains(admitted, group) }) {
 			who.role = role(r)

@@ -62,7 +62,7 @@ func (s *Service) connect(ctx context.Context, p *catalog.Provider) (*client, er
 
 // discover reads the provider's metadata. The client works until ctx ends, and the caller must end it.
 func (s *Service) discover(ctx context.Context, p *catalog.Provider, secret string) (*client, error) {
-	c := &client{settings: p, secret: secret, now: s.now, transport: newTransport(ctx, s.opts.Net, p.CA)}
+	c := &client{settings: p, secret: secret, now: s.now, transport: newTransport(ctx, s.opts.Net, p)}
 	c.http = &http.Client{Transport: c.transport, Timeout: requestTime}
 	var err error
 	if c.provider, err = oidc.NewProvider(oidc.ClientContext(ctx, c.http), p.Issuer); err == nil {
@@ -147,7 +147,7 @@ func (c *client) redeem(ctx context.Context, f flow, code string) (who person, r
 		return person{}, "", noAnswer(fmt.Errorf("its refresh token has more than %d bytes", maxRefreshToken))
 	}
 	raw, _ := token.Extra("id_token").(string)
-	id, found, err := c.verify(ctx, raw)
+	id, found, err := c.verify(ctx, raw, true)
 	if err != nil {
 		return person{}, "", err
 	}
@@ -174,7 +174,7 @@ func (c *client) refresh(ctx context.Context, subject, refreshToken string) (who
 	var found claims
 	if raw, _ := token.Extra("id_token").(string); raw != "" { // OpenID Connect Core 12.2 makes it optional.
 		var id *oidc.IDToken
-		if id, found, err = c.verify(ctx, raw); err != nil {
+		if id, found, err = c.verify(ctx, raw, false); err != nil {
 			return person{}, next, err
 		}
 		if id.Subject != subject {
@@ -191,13 +191,14 @@ func badToken(format string, args ...any) error {
 	return fmt.Errorf("the identity provider's ID token is not valid: %s: %w", fmt.Sprintf(format, args...), atoll.ErrDenied)
 }
 
-// verify validates an ID token by OpenID Connect Core 3.1.3.7, except for its nonce.
-func (c *client) verify(ctx context.Context, raw string) (*oidc.IDToken, claims, error) {
+// verify validates an ID token by OpenID Connect Core 3.1.3.7, except for its nonce. Without timed it ignores the
+// token's dates: the answer to a refresh is new whatever the clocks show, and a wrong one must not hide a removal.
+func (c *client) verify(ctx context.Context, raw string, timed bool) (*oidc.IDToken, claims, error) {
 	if raw == "" {
 		return nil, nil, badToken("it is missing")
 	}
 	now, own := c.now(), c.settings.ClientID
-	id, err := c.provider.Verifier(&oidc.Config{ClientID: own, Now: func() time.Time { return now.Add(-maxSkew) }}).Verify(ctx, raw)
+	id, err := c.provider.Verifier(&oidc.Config{ClientID: own, SkipExpiryCheck: !timed, Now: func() time.Time { return now.Add(-maxSkew) }}).Verify(ctx, raw)
 	var found claims
 	if err == nil {
 		err = id.Claims(&found)
@@ -208,7 +209,7 @@ func (c *client) verify(ctx context.Context, raw string) (*oidc.IDToken, claims,
 	switch {
 	case err != nil:
 		return nil, nil, badToken("%.300s", err.Error())
-	case id.IssuedAt.After(now.Add(maxSkew)):
+	case timed && id.IssuedAt.After(now.Add(maxSkew)):
 		return nil, nil, badToken("it is dated %v ahead, so a clock is wrong", id.IssuedAt.Sub(now).Round(time.Second))
 	case slices.ContainsFunc(id.Audience, func(a string) bool { return a != own }) && found["azp"] == nil, found["azp"] != nil && found["azp"] != own:
 		return nil, nil, badToken("it was issued to another client")

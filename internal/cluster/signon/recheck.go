@@ -23,6 +23,7 @@ const (
 	stopWait = 2 * time.Second
 
 	noProvider     = "its identity provider was removed or replaced"
+	otherClient    = "the cluster has another client ID than at the user's last sign-in"
 	signInEnded    = "the identity provider has ended the sign-in"
 	graceEnded     = "the identity provider has not confirmed the user within the grace period"
 	noRefreshToken = "the identity provider has issued no refresh token"
@@ -68,7 +69,7 @@ func (s *Service) accounts(ctx context.Context) (all []account, stale map[string
 		if u.SignOn == nil {
 			continue
 		}
-		check := checks[u.Name]
+		check := s.withUnsaved(u.Name, checks[u.Name])
 		if !check.UserCreated.Equal(u.Created) {
 			check = catalog.SignOnCheck{Rev: check.Rev}
 		}
@@ -78,14 +79,41 @@ func (s *Service) accounts(ctx context.Context) (all []account, stale map[string
 	return all, checks, err
 }
 
-// due reports whether a round has anything to do for an account.
-func (a account) due(p *catalog.Provider, now time.Time) bool {
-	switch since := now.Sub(a.check.Asked); {
+// graceOver reports whether the grace period has passed since a user was last confirmed. A jump of the clock does not count.
+func (s *Service) graceOver(p *catalog.Provider, check catalog.SignOnCheck) bool {
+	return s.cat.Clock().Read().Passed(check.Confirmed, check.Confirmed.Add(p.Grace))
+}
+
+// withUnsaved returns a user's stored check, with the refresh token that should have replaced its own, if there is one.
+func (s *Service) withUnsaved(name string, stored catalog.SignOnCheck) catalog.SignOnCheck {
+	value, _ := s.unsaved.Load(name)
+	if lost, ok := value.(catalog.SignOnCheck); ok && lost.Rev == stored.Rev {
+		stored.RefreshToken, stored.Asked = lost.RefreshToken, time.Time{} // It is due at once.
+	} else if ok && lost.Rev < stored.Rev {
+		s.unsaved.CompareAndDelete(name, value)
+	}
+	return stored
+}
+
+// foreign returns why an account's refresh token must not be sent with the present settings, or "".
+func (a account) foreign(p *catalog.Provider) string {
+	switch {
 	case a.user.SignOn.Issuer != p.Issuer:
+		return noProvider
+	case a.check.RefreshToken != "" && a.check.ClientID != p.ClientID: // A refusal would cost the user's passwords.
+		return otherClient
+	}
+	return ""
+}
+
+// due reports whether a round has anything to do for an account.
+func (s *Service) due(p *catalog.Provider, a account) bool {
+	switch since := s.now().Sub(a.check.Asked); {
+	case a.foreign(p) != "":
 		return !a.user.Suspended()
 	case a.user.Suspended() && a.check.RefreshToken == "":
 		return false
-	case !a.user.Suspended() && now.Sub(a.check.Confirmed) >= p.Grace:
+	case !a.user.Suspended() && s.graceOver(p, a.check):
 		return true
 	default: // A time in the future comes from a wrong clock.
 		return !a.check.Settings.Equal(p.Set) || since >= p.Recheck-roundPause(p) || since < -maxSkew
@@ -106,20 +134,21 @@ func (s *Service) round(ctx context.Context, p *catalog.Provider, leads func() b
 	var group errgroup.Group
 	group.SetLimit(maxAsking)
 	for name, check := range stale {
+		s.unsaved.Delete(name)
 		group.Go(func() error { return s.cat.RemoveSignOnCheck(ctx, name, check.Rev) })
 	}
 	for i := range all {
 		if present := s.cat.State().Overrides.Provider; ctx.Err() != nil || !leads() || present == nil || !present.Set.Equal(p.Set) {
 			break
 		}
-		if all[i].due(p, s.now()) {
+		if s.due(p, all[i]) {
 			group.Go(func() error { return s.recheck(asking, p, connect, &all[i]) })
 		}
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(a account) bool { return a.user.SignOn.Issuer != p.Issuer || a.check.RefreshToken == "" })
+	all = slices.DeleteFunc(all, func(a account) bool { return a.foreign(p) != "" || a.check.RefreshToken == "" })
 	if len(all) > 0 && !slices.ContainsFunc(all, func(a account) bool { return a.check.Failure == "" }) {
 		return errors.New(all[0].check.Failure)
 	}
@@ -128,8 +157,8 @@ func (s *Service) round(ctx context.Context, p *catalog.Provider, leads func() b
 
 // recheck asks about one account, and updates it in the catalog and in place.
 func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func() (*client, error), a *account) error {
-	if a.user.SignOn.Issuer != p.Issuer { // Its refresh token must not reach another provider.
-		return s.save(ctx, a, func(u *catalog.User) string { return suspend(u, noProvider) })
+	if why := a.foreign(p); why != "" {
+		return s.save(ctx, a, func(u *catalog.User) string { return suspend(u, why) })
 	}
 	a.check.Asked, a.check.Settings = s.now(), p.Set
 	who, err := person{}, errors.New(noRefreshToken)
@@ -144,21 +173,23 @@ func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func
 			who, a.check.RefreshToken, err = c.refresh(ctx, a.user.SignOn.Subject, a.check.RefreshToken)
 		}
 	}
-	now := s.now()
+	now, graceOver := s.now(), s.graceOver(p, a.check)
+	if a.check.Confirmed.After(now) { // A clock that was ahead must not prolong the grace period.
+		a.check.Confirmed = now
+	}
 	switch {
 	case err == nil:
-		a.check.Confirmed, a.check.Failure = now, ""
-		return s.save(ctx, a, func(u *catalog.User) string { return assign(u, who.role) })
+		if a.check.Failure = ""; who.role != noRole {
+			a.check.Confirmed = now
+		}
+		return s.save(ctx, a, func(u *catalog.User) string { return assign(u, who.role, graceOver) })
 	case errors.Is(err, errGrantRefused):
 		a.check.RefreshToken, a.check.Failure = "", ""
 		return s.save(ctx, a, func(u *catalog.User) string { return reject(u, signInEnded) })
 	}
 	a.check.Failure = withoutKind(err)
-	if a.check.Confirmed.After(now) { // A clock that was ahead must not prolong the grace period.
-		a.check.Confirmed = now
-	}
 	return s.save(ctx, a, func(u *catalog.User) string {
-		if u.Suspended() || now.Sub(a.check.Confirmed) < p.Grace {
+		if u.Suspended() || !graceOver {
 			return ""
 		}
 		return suspend(u, graceEnded)
@@ -166,13 +197,16 @@ func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func
 }
 
 // save stores an account's check, and its user if change returns an event. A sign-in that came between wins.
-func (s *Service) save(ctx context.Context, a *account, change func(*catalog.User) (event string)) error {
+func (s *Service) save(ctx context.Context, a *account, change func(*catalog.User) (event string)) (err error) {
+	defer func() {
+		if err != nil && a.check.RefreshToken != "" {
+			s.unsaved.Store(a.user.Name, a.check)
+		}
+	}()
 	for range maxTries {
 		event := change(&a.user)
 		err := s.cat.SaveSignOn(ctx, a.user, event != "", &a.check)
-		if err == nil && event != "" {
-			s.note(ctx, map[bool]string{true: "warn"}[a.user.Suspended()], a.user.Name, event)
-		}
+		s.noteWrite(ctx, map[bool]string{true: "warn"}[a.user.Suspended()], a.user.Name, event, err)
 		if !errors.Is(err, atoll.ErrConflict) {
 			return err
 		}

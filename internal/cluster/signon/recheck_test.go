@@ -1,8 +1,10 @@
 package signon_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -14,7 +16,10 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/cluster/signon"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -31,8 +36,11 @@ func (c *cluster) consoleSession(subject string) *api.Client {
 	clienttest.NoError(c.t, err)
 	answer, _ := json.Marshal(c.provider.authorize(c.t, flow, subject))
 	_, text := c.send("POST", "/console/sso/finish", string(answer))
-	var session struct{ Token, Password string }
-	if err := json.Unmarshal([]byte(text), &session); err != nil || session.Token == "" || session.Password != "" {
+	var session struct {
+		Token, Password string
+		SignOn          bool
+	}
+	if err := json.Unmarshal([]byte(text), &session); err != nil || session.Token == "" || session.Password != "" || !session.SignOn {
 		c.t.Fatalf("the console gets %s", text)
 	}
 	return c.dial(c.server, api.Credential{Token: session.Token})
@@ -115,8 +123,8 @@ func TestEveryCredentialEnds(t *testing.T) {
 			c.provider.put("alice", "alice", "staff")
 			c.signIn("alice")
 			eventually(t, "the S3 key works again", credentials["S3 key"])
-			if credentials["password"]() || credentials["session"]() {
-				t.Error("a new sign-in has revived an old login")
+			if revived := credentials["password"](); revived != (way.want == "no group") || credentials["session"]() {
+				t.Errorf("after %q and a new sign-in, the old session works or the old password's working is %v", way.want, revived)
 			}
 		}
 	}, "--s3", "127.0.0.1:0")
@@ -171,6 +179,12 @@ func TestGracePeriod(t *testing.T) {
 func TestWithoutRefreshToken(t *testing.T) {
 	runCluster(t, func(t *testing.T, c *cluster) {
 		c.provider.inject(faults{noRefreshToken: true})
+		wantRefusal(t, errorOf(c.trySignIn("alice")), atoll.ErrDenied, "no refresh token")
+		if u := c.user("alice"); u != nil {
+			t.Errorf("a refused sign-in has created %v", u)
+		}
+		c.settings.AllowNoRefresh = true
+		clienttest.NoError(t, c.set(""))
 		alice := c.as(c.signIn("alice"))
 		wantText(t, c.doctor(), "has issued no refresh token (allow the scope offline_access")
 		time.Sleep(grace / 2)
@@ -230,6 +244,8 @@ func TestServerWithWrongClock(t *testing.T) {
 		c.restart(server.Options{Machine: server.Machine{WallClock: func() time.Time { return time.Now().Add(time.Hour) }}})
 		wantRefusal(t, errorOf(c.trySignIn("alice")), atoll.ErrDenied, "a clock is wrong")
 		wantText(t, c.doctor(), "clock differs from the cluster's by 1h0m")
+		c.provider.put("alice", "alice", "ops")
+		eventually(t, "checks go on", func() bool { return c.user("alice").Admin })
 		c.provider.inject(faults{skew: time.Hour})
 		c.provider.awaitRefreshes(t, 2)
 		clienttest.NoError(t, works(t, c.as(login)))
@@ -271,5 +287,86 @@ func TestLoginsEnd(t *testing.T) {
 			checks, err := c.server.Env().Catalog.SignOnChecks(t.Context())
 			return err == nil && len(checks) == 1
 		})
+	})
+}
+
+func TestMistakenSettingsCostNoPassword(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		alice := c.as(c.signIn("alice"))
+		setUsers := func(group string, suspended bool) {
+			c.settings.Users = []string{group}
+			clienttest.NoError(t, c.set(""))
+			eventually(t, "the new group applies", func() bool { return (c.suspended("alice") != "") == suspended })
+		}
+		setUsers("interns", true)
+		c.provider.awaitRefreshes(t, 2)
+		setUsers("staff", false)
+		clienttest.NoError(t, works(t, alice))
+
+		cat := c.server.Env().Catalog
+		p := *cat.State().Overrides.Provider
+		for _, id := range []string{"other", clientID} { // The mock knows only one client, so no command could set another.
+			p.ClientID, p.Set = id, p.Set.Add(time.Second)
+			clienttest.NoError(t, cat.SetProvider(t.Context(), p, clientSecret, nil))
+			eventually(t, "the client ID applies", func() bool { return strings.Contains(c.suspended("alice"), "client ID") == (id != clientID) })
+		}
+		clienttest.NoError(t, works(t, alice))
+
+		setUsers("interns", true)
+		time.Sleep(grace + recheck)
+		setUsers("staff", false)
+		clienttest.WantError(t, works(t, alice), atoll.ErrDenied)
+	})
+}
+
+func TestSuspendedUserSignsOut(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		ended, kept := c.signIn("alice"), c.signIn("alice")
+		c.provider.put("alice", "alice")
+		eventually(t, "alice is suspended", func() bool { return c.suspended("alice") != "" })
+		for _, login := range []api.SignOut{{User: "alice", Password: ended.Password}, {User: "root", Password: kept.Password}, {User: "nobody", Password: "x"}} {
+			clienttest.NoError(t, c.as(ended).SignOut(t.Context(), login))
+		}
+		clienttest.WantError(t, c.anonymous().SignOut(t.Context(), api.SignOut{User: "alice"}), atoll.ErrInvalid)
+		c.provider.put("alice", "alice", "staff")
+		eventually(t, "the other password works again", func() bool { return works(t, c.as(kept)) == nil })
+		clienttest.WantError(t, works(t, c.as(ended)), atoll.ErrDenied)
+		wantText(t, c.events(), "alice: signed out")
+	})
+}
+
+func TestRefreshTokenOutlastsAFailedWrite(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		c.settings.Recheck, c.settings.Grace = durationpb.New(time.Hour), durationpb.New(time.Hour) // The server itself asks nothing.
+		clienttest.NoError(t, c.set(""))
+		alice := c.as(c.signIn("alice"))
+		leader := signon.New(signon.Options{Catalog: c.server.Env().Catalog, Net: testNet{}, Note: func(context.Context, catalog.Event) {}})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c.provider.inject(faults{at: "keys", answer: func(http.ResponseWriter, *http.Request) { cancel() }}) // The token is replaced by then.
+		if leader.CheckAll(ctx) == nil {
+			t.Fatal("the write has succeeded")
+		}
+		c.provider.inject(faults{})
+		clienttest.NoError(t, leader.CheckAll(t.Context()))
+		clienttest.NoError(t, works(t, alice))
+	})
+}
+
+// testNet dials as the test's clients do.
+type testNet struct{ host.Net }
+
+func (testNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return virtualtest.DialContext(ctx, "tcp", addr)
+}
+
+func TestClockJumpEndsNoGracePeriod(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		login := c.signIn("alice")
+		c.provider.inject(failsAt("", http.StatusBadGateway))
+		c.restart(server.Options{Machine: server.Machine{WallClock: func() time.Time { return time.Now().Add(48 * time.Hour) }}})
+		time.Sleep(2 * recheck)
+		clienttest.NoError(t, works(t, c.as(login)))
+		within(t, grace+closing, "alice is suspended", func() bool { return c.suspended("alice") != "" })
 	})
 }

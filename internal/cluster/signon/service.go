@@ -2,7 +2,10 @@ package signon
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -28,6 +31,11 @@ type Service struct {
 	opts  Options
 	cat   *catalog.Catalog
 	steps chan struct{} // This semaphore limits the steps of sign-ins, which anybody can ask for.
+	hosts hostTurns
+
+	discovered atomic.Pointer[discovery]
+	// unsaved has the checks that the catalog has not taken, by the names of their users. Their refresh tokens may be the only valid ones.
+	unsaved sync.Map
 }
 
 var _ api.SignOn = (*Service)(nil)
@@ -58,4 +66,15 @@ func (s *Service) now() time.Time { return s.cat.Clock().Now().UTC() }
 
 func (s *Service) note(ctx context.Context, level, user, text string) {
 	s.opts.Note(ctx, catalog.Event{Kind: "security", Level: level, Object: user, Text: text})
+}
+
+// noteWrite records the event of a write that has ended with err, unless there is none or the write has certainly failed.
+func (s *Service) noteWrite(ctx context.Context, level, user, text string, err error) {
+	switch {
+	case text == "":
+	case err == nil:
+		s.note(ctx, level, user, text)
+	case errors.Is(err, atoll.ErrTimeout):
+		s.note(ctx, level, user, text+"; storing that failed, and may have taken effect")
+	}
 }

@@ -61,11 +61,14 @@ func (s *Service) SetIdentityProvider(ctx context.Context, r *atollv1.SetIdentit
 		return nil, err
 	}
 	p.Set = s.now()
-	if err := s.cat.SetProvider(ctx, *p, secret, s.opts.Keys); err != nil {
+	err = s.cat.SetProvider(context.WithoutCancel(ctx), *p, secret, s.opts.Keys)
+	s.noteWrite(ctx, "", "", fmt.Sprintf("the identity provider %s admits by the claim %q: administrators %q, users %q, viewers %q",
+		p.Issuer, p.GroupsClaim, p.Admins, p.Users, p.Viewers), err)
+	s.noteWrite(ctx, "", "", fmt.Sprintf("single sign-on has the recheck %s, grace %s, login life %s, allow-no-refresh %t, client ID %q, name claim %q and console URLs %q",
+		atoll.FormatDuration(p.Recheck), atoll.FormatDuration(p.Grace), atoll.FormatDuration(p.LoginLife), p.AllowNoRefresh, p.ClientID, p.NameClaim, p.ConsoleURLs), err)
+	if err != nil {
 		return nil, err
 	}
-	s.note(ctx, "", "", fmt.Sprintf("the identity provider %s admits by the claim %q: administrators %q, users %q, viewers %q",
-		p.Issuer, p.GroupsClaim, p.Admins, p.Users, p.Viewers))
 	return messageOf(p), nil
 }
 
@@ -96,6 +99,8 @@ func recordOf(m *atollv1.IdentityProvider) *catalog.Provider {
 		Recheck:   cmp.Or(m.GetRecheck().AsDuration(), defaultRecheck),
 		Grace:     cmp.Or(m.GetGrace().AsDuration(), defaultGrace),
 		LoginLife: cmp.Or(m.GetLoginLife().AsDuration(), defaultLoginLife),
+
+		AllowNoRefresh: m.GetAllowNoRefresh(),
 	}
 	if len(p.Scopes) == 0 {
 		p.Scopes = []string{"profile", "email", "offline_access"}
@@ -119,7 +124,7 @@ func messageOf(p *catalog.Provider) *atollv1.IdentityProvider {
 	m := &atollv1.IdentityProvider{
 		Issuer: p.Issuer, ClientId: p.ClientID, Ca: p.CA, Label: p.Label, Scopes: p.Scopes, ConsoleUrls: p.ConsoleURLs,
 		NameClaim: p.NameClaim, GroupsClaim: p.GroupsClaim, Admins: p.Admins, Users: p.Users, Viewers: p.Viewers,
-		Recheck: durationpb.New(p.Recheck), Grace: durationpb.New(p.Grace), LoginLife: durationpb.New(p.LoginLife),
+		Recheck: durationpb.New(p.Recheck), Grace: durationpb.New(p.Grace), LoginLife: durationpb.New(p.LoginLife), AllowNoRefresh: p.AllowNoRefresh,
 	}
 	for _, origin := range p.ConsoleURLs {
 		m.RedirectUris = append(m.RedirectUris, origin+api.SignOnCallbackPath)

@@ -82,7 +82,7 @@ func TestSecretIsNeverShown(t *testing.T) {
 		config, err := c.server.Control().Config(ctx)
 		clienttest.NoError(t, err)
 		shown := fmt.Sprint(settings, config, refusal, c.doctor(), c.events(), c.user("alice"))
-		wantText(t, shown, "/console/sso/callback", "ok: the identity provider", `admits by the claim "groups"`)
+		wantText(t, shown, "/console/sso/callback", "ok: the identity provider", `admits by the claim "groups"`, "grace 30s")
 		for _, secret := range []string{clientSecret, login.Password, "refresh-"} {
 			if strings.Contains(shown, secret) {
 				t.Errorf("%q is shown:\n%s", secret, shown)
@@ -124,6 +124,9 @@ func TestProviderWithItsOwnCA(t *testing.T) {
 	answer := c.authorize("alice")
 	wantText(t, answer.Flow+"\n", " https://localhost\n")
 	succeeds(t)(c.anonymous().FinishSignIn(t.Context(), answer))
+
+	m.inject(faults{metadata: object{"jwks_uri": "http://" + c.server.APIAddr() + "/"}})
+	wantRefusal(t, c.set(clientSecret), atoll.ErrUnavailable, "http is not https")
 }
 
 func TestSecretFollowsTheClusterKey(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ import (
 const (
 	maxSteps = 16              // A server works on this many steps of sign-ins at a time.
 	stepWait = 5 * time.Second // A further step waits this long for its turn.
+
+	discoveryLife = time.Minute // Sign-ins begin with the same metadata of the provider for this long.
 
 	forConsole = "console"
 	forPasting = "paste"
@@ -48,20 +51,52 @@ func parseFlow(p *catalog.Provider, text string) (flow, error) {
 
 var errOtherFlow = fmt.Errorf("this answer belongs to another sign-in; sign in again: %w", atoll.ErrDenied)
 
-// step waits for a turn, and returns the provider and a context. The caller must call done unless there is an error.
-func (s *Service) step(ctx context.Context) (_ context.Context, p *catalog.Provider, done func(), err error) {
+// step waits for a turn, and returns the provider and a context. The caller must call done with the
+// step's result, unless there is an error.
+func (s *Service) step(ctx context.Context) (_ context.Context, p *catalog.Provider, done func(error), err error) {
 	if p, err = s.provider(); err != nil {
 		return nil, nil, nil, err
 	}
 	wait, cancel := context.WithTimeout(ctx, stepWait)
 	defer cancel()
+	release := s.hosts.take(wait)
+	if release == nil {
+		return nil, nil, nil, api.WithHint(fmt.Errorf("%d other sign-ins from your address are in progress: %w", maxHostSteps, atoll.ErrBusy), "retry in a moment")
+	}
 	select {
 	case s.steps <- struct{}{}:
 		ctx, end := context.WithCancel(ctx)
-		return ctx, p, func() { end(); <-s.steps }, nil
+		return ctx, p, func(result error) {
+			end()
+			<-s.steps
+			if errors.Is(result, errGrantRefused) {
+				time.AfterFunc(refusalPause, release)
+			} else {
+				release()
+			}
+		}, nil
 	case <-wait.Done():
+		release()
 		return nil, nil, nil, api.WithHint(fmt.Errorf("%d other sign-ins wait for the identity provider: %w", maxSteps, atoll.ErrBusy), "retry in a moment")
 	}
+}
+
+// discovery is a client whose context has ended. It can still make authorization URLs.
+type discovery struct {
+	client *client
+	at     time.Time
+}
+
+// recentClient is connect for a caller that makes no request.
+func (s *Service) recentClient(ctx context.Context, p *catalog.Provider) (*client, error) {
+	if d := s.discovered.Load(); d != nil && d.client.settings.Set.Equal(p.Set) && time.Since(d.at) < discoveryLife {
+		return d.client, nil
+	}
+	c, err := s.connect(ctx, p)
+	if err == nil {
+		s.discovered.Store(&discovery{c, time.Now()})
+	}
+	return c, err
 }
 
 // Begin implements api.SignOn.
@@ -70,7 +105,7 @@ func (s *Service) Begin(ctx context.Context, start api.SignInStart) (api.SignInF
 	if err != nil {
 		return api.SignInFlow{}, err
 	}
-	defer done()
+	defer done(nil)
 	receiver, origin := forConsole, start.Origin
 	if origin == "" {
 		receiver, origin = forPasting, p.ConsoleURLs[0]
@@ -83,7 +118,7 @@ func (s *Service) Begin(ctx context.Context, start api.SignInStart) (api.SignInF
 	if err != nil {
 		return api.SignInFlow{}, err
 	}
-	c, err := s.connect(ctx, p)
+	c, err := s.recentClient(ctx, p)
 	if err != nil {
 		return api.SignInFlow{}, err
 	}
@@ -91,12 +126,12 @@ func (s *Service) Begin(ctx context.Context, start api.SignInStart) (api.SignInF
 }
 
 // Finish implements api.SignOn.
-func (s *Service) Finish(ctx context.Context, answer api.SignInAnswer) (api.SignedIn, error) {
+func (s *Service) Finish(ctx context.Context, answer api.SignInAnswer) (_ api.SignedIn, err error) {
 	ctx, p, done, err := s.step(ctx)
 	if err != nil {
 		return api.SignedIn{}, err
 	}
-	defer done()
+	defer func() { done(err) }()
 	f, err := parseFlow(p, answer.Flow)
 	if err != nil {
 		return api.SignedIn{}, err
@@ -112,5 +147,6 @@ func (s *Service) Finish(ctx context.Context, answer api.SignInAnswer) (api.Sign
 	if err != nil {
 		return api.SignedIn{}, err
 	}
-	return s.admit(ctx, p, who, refreshToken, f.receiver != forConsole)
+	// A client that hangs up must not leave it unclear what was stored.
+	return s.admit(context.WithoutCancel(ctx), p, who, refreshToken, f.receiver != forConsole)
 }

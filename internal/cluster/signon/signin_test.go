@@ -181,7 +181,7 @@ func TestNoAccountIsTakenOver(t *testing.T) {
 		succeeds(t)(c.root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "gone"}))
 		c.signIn("alice")
 		for name, want := range map[string]string{
-			"root": "another user", "local": "another user", "open": "another user", "alice": "another user", "gone": "former user", "disk": "a medium",
+			"root": "another user", "local": "another user", "open": "another user", "alice": "another user", "Root": "another user", "ALICE": "another user", "gone": "former user", "disk": "a medium",
 			"default": "reserved", "db0": "reserved", "a:b": "reserved", "a/b": "too long, or has", "a\nb": "too long, or has", "": "no claim",
 		} {
 			c.provider.put("newcomer", name, "ops")
@@ -198,7 +198,15 @@ func TestNoAccountIsTakenOver(t *testing.T) {
 		clienttest.NoError(t, works(t, c.as(c.signIn("newcomer"))))
 		wantRefusal(t, errorOf(c.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "alice", Password: new("word")})), atoll.ErrInvalid, "identity provider")
 
-		c.provider = startMockProvider(t)
+		c.settings.NameClaim = "email"
+		clienttest.NoError(t, c.set(""))
+		c.provider.put("mailer", "mailer", "staff")
+		c.provider.inject(faults{claims: object{"email": "ceo@example.com"}})
+		wantRefusal(t, errorOf(c.trySignIn("mailer")), atoll.ErrDenied, "not verified")
+		c.provider.inject(faults{claims: object{"email": "ceo@example.com", "email_verified": true}})
+		wantText(t, c.signIn("mailer").User, "ceo@example.com")
+
+		c.provider, c.settings.NameClaim = startMockProvider(t), ""
 		c.settings.Issuer = c.provider.issuer
 		clienttest.NoError(t, c.set(clientSecret))
 		c.provider.put("alice", "alice", "staff")
@@ -234,6 +242,7 @@ func TestBrokenProvider(t *testing.T) {
 				t.Errorf("anybody reads the provider's page: %v", err)
 			}
 		}
+		clienttest.NoError(t, c.set("")) // New settings drop the cached metadata.
 		c.provider.inject(faults{metadata: object{"authorization_endpoint": "javascript:void(0)"}})
 		wantRefusal(t, errorOf(c.anonymous().BeginSignIn(t.Context(), api.SignInStart{})), atoll.ErrInvalid, "no https URL")
 
@@ -245,7 +254,7 @@ func TestBrokenProvider(t *testing.T) {
 			go func() { results <- errorOf(client.BeginSignIn(t.Context(), api.SignInStart{})) }()
 		}
 		if err := <-results; !errors.Is(err, atoll.ErrBusy) && virtualtest.Active() {
-			t.Errorf("the 17th sign-in at a time: %v", err)
+			t.Errorf("a sign-in beyond the limit: %v", err)
 		}
 		within(t, time.Second, "a local login", func() bool {
 			resp, _ := c.send("POST", "/console/login", `{"user": "local", "password": "word"}`)
@@ -255,5 +264,23 @@ func TestBrokenProvider(t *testing.T) {
 			<-results
 		}
 		wantText(t, c.doctor(), "ok: cluster is healthy", "fail: single sign-on does not work: the identity provider does not answer")
+	})
+}
+
+func TestOneHostDoesNotLoadTheProvider(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *cluster) {
+		answer := c.authorize("alice")
+		c.provider.inject(failsAt("", http.StatusBadGateway))
+		c.authorize("alice") // It needs no request.
+		c.provider.inject(faults{})
+		answer.Code = "wrong"
+		began := time.Now()
+		for range 5 {
+			wantRefusal(t, errorOf(c.anonymous().FinishSignIn(t.Context(), answer)), atoll.ErrDenied, "invalid_grant")
+		}
+		if took := time.Since(began); took < time.Second {
+			t.Errorf("five wrong codes took only %v", took)
+		}
+		c.signIn("alice")
 	})
 }

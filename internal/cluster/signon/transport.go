@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 const (
@@ -19,14 +21,15 @@ const (
 	maxHeaderBytes = 64 << 10
 )
 
-// transport sends requests to the provider. It refuses plain HTTP beyond loopback, and bounds the answers.
+// transport sends requests to the provider. It refuses plain HTTP unless the issuer has that, and bounds the answers.
 type transport struct {
-	next http.RoundTripper
-	date atomic.Int64 // The provider's clock showed this Unix time in its last answer, or it is 0.
+	next  http.RoundTripper
+	plain bool         // The issuer is plain HTTP on loopback. Another must not direct requests to this machine's ports.
+	date  atomic.Int64 // The provider's clock showed this Unix time in its last answer, or it is 0.
 }
 
-// newTransport returns a transport whose connections all end with ctx. The certificates in ca replace the system's.
-func newTransport(ctx context.Context, network host.Net, ca string) *transport {
+// newTransport returns a transport whose connections all end with ctx.
+func newTransport(ctx context.Context, network host.Net, p *catalog.Provider) *transport {
 	next := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes, TLSHandshakeTimeout: requestTime,
 		DialContext: func(_ context.Context, _, addr string) (net.Conn, error) {
@@ -39,17 +42,17 @@ func newTransport(ctx context.Context, network host.Net, ca string) *transport {
 			return conn, err
 		},
 	}
-	if ca != "" {
+	if p.CA != "" {
 		next.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		next.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(ca))
+		next.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(p.CA))
 	}
-	return &transport{next: next}
+	return &transport{next: next, plain: strings.HasPrefix(strings.ToLower(p.Issuer), "http:")}
 }
 
 // RoundTrip implements http.RoundTripper. It turns redirects and failed GETs into errors, because the libraries
 // would follow the former with the client secret, and quote whole pages for the latter.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if !isSecure(r.URL) {
+	if !isSecure(r.URL) || r.URL.Scheme == "http" && !t.plain {
 		return nil, fmt.Errorf("%s is not https", r.URL.Scheme)
 	}
 	resp, err := t.next.RoundTrip(r)

@@ -19,6 +19,8 @@ type Backend interface {
 	Login(ctx context.Context, name, password string) (User, error)
 	// User finds a user by name; ErrNotExist.
 	User(ctx context.Context, name string) (User, error)
+	// Account returns catalog.User.Account for a name, or "" if no user has it.
+	Account(ctx context.Context, name string) (string, error)
 	// Register makes a user; ErrExist.
 	Register(ctx context.Context, name, password string) error
 

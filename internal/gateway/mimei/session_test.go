@@ -16,6 +16,7 @@ import (
 type everybody struct{ absent }
 
 func (everybody) User(_ context.Context, name string) (User, error) { return User{Name: name}, nil }
+func (everybody) Account(context.Context, string) (string, error)   { return "", nil }
 func (everybody) Cluster(context.Context) (Cluster, error)          { return Cluster{}, nil }
 
 // Those who log in or open without end lose what they do not use, and keep nobody out.

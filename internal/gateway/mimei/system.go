@@ -267,8 +267,15 @@ func (s *Service) key(ctx context.Context, name string) (ed25519.PrivateKey, err
 		s.mu.seed = seed
 		s.mu.Unlock()
 	}
+	account, err := s.backend.Account(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	mac := hmac.New(sha256.New, seed)
 	mac.Write([]byte(name))
+	if account != "" { // A person who chooses a former user's name must not get that user's uid, and so its rights.
+		mac.Write([]byte("\x00" + account))
+	}
 	return ed25519.NewKeyFromSeed(mac.Sum(nil)), nil
 }
 

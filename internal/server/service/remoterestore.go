@@ -54,8 +54,17 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	}
 	var leaseErr error
 	families := offsite.NewFamilies(store, b.cat, plan.Copies)
+	owners := offsite.NewOwners(store, b.cat)
+	start := func(c offsite.Copy) (atoll.MediumID, error) {
+		c, notes, err := owners.Vet(ctx, c, q.NewName != "")
+		if err != nil {
+			return 0, err
+		}
+		out.Notes = append(out.Notes, notes...)
+		return b.startRestore(ctx, q, c, families, out)
+	}
 	for _, c := range plan.Copies {
-		id, err := b.startRestore(ctx, q, c, families, out)
+		id, err := start(c)
 		if err == nil && q.All && c.Location.Deleted {
 			out.Notes = append(out.Notes, fmt.Sprintf("%s had been deleted, and is restored from %s", c.Location.Name, c.Label()))
 		}
@@ -69,7 +78,7 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 		}
 	}
 	err = families.Link(ctx, func(parent offsite.Copy) {
-		if _, err := b.startRestore(ctx, q, parent, families, out); err != nil {
+		if _, err := start(parent); err != nil {
 			out.Notes = append(out.Notes, fmt.Sprintf("the clones of %s are restored in full: %v", parent.Meta.Name, err))
 		}
 	})

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/backup/offsite"
@@ -91,9 +90,9 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 	if err != nil {
 		return err
 	}
-	created := map[string]time.Time{}
+	saved := map[string]offsite.User{}
 	for _, u := range c.Users {
-		created[u.Name] = u.Created
+		saved[u.Name] = u
 	}
 	for _, k := range c.AccessKeys {
 		if keys.Has(k.ID) || k.Expired() {
@@ -104,12 +103,14 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 			continue
 		}
 		u, err := r.b.cat.User(ctx, k.User)
-		sameUser := u.Name != catalog.Root && u.Created.Equal(created[u.Name])
+		sameUser := u.Name != catalog.Root && u.Created.Equal(saved[u.Name].Created)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
 			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
+		case !saved[u.Name].Is(u):
+			err = fmt.Errorf("access key %.20q: its user %q is another person here: %w", k.ID, u.Name, atoll.ErrDenied)
 		case !trusted && !sameUser:
 			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
 		default:

@@ -57,6 +57,12 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 		r.note("%s", note)
 	}
 	for _, d := range c.Directories {
+		if other, err := r.isOtherPerson(ctx, c, d.Owner); err != nil {
+			r.leaveOut(err)
+			continue
+		} else if other {
+			d.Owner = catalog.Root
+		}
 		r.leaveOut(r.restoreDirectory(ctx, d))
 		if ctx.Err() != nil {
 			return
@@ -65,6 +71,15 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 	for _, rule := range c.Rules {
 		r.leaveOut(r.restoreRule(ctx, rule))
 	}
+}
+
+// isOtherPerson reports whether a name belongs to a user of single sign-on who is not the description's user.
+func (r *clusterRestore) isOtherPerson(ctx context.Context, c *offsite.Cluster, name string) (bool, error) {
+	here, err := r.b.cat.User(ctx, name)
+	if err != nil || here.SignOn == nil {
+		return false, unlessMissing(err)
+	}
+	return !slices.ContainsFunc(c.Users, func(saved offsite.User) bool { return saved.Name == name && saved.Is(here) }), nil
 }
 
 func (r *clusterRestore) note(format string, args ...any) {
@@ -157,7 +172,9 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		return err
 	}
 	have, err := r.b.cat.User(ctx, u.Name)
-	if err == nil && !have.Created.Equal(u.Created) {
+	if err == nil && !saved.Is(have) {
+		r.note("user %q is another person here, who uses single sign-on; root gets the restored directories and media of that user", u.Name)
+	} else if err == nil && !have.Created.Equal(u.Created) {
 		r.note("user %q is left as it is, and owns the restored media of that user", u.Name)
 	}
 	return err

@@ -76,7 +76,12 @@ func describeUser(u catalog.User) string {
 	} else if u.Viewer {
 		role = "viewer"
 	}
-	if u.Hash != "" {
+	switch {
+	case u.Suspended():
+		password = "with single sign-on, and is suspended"
+	case u.SignOn != nil:
+		password = "with single sign-on"
+	case u.Hash != "":
 		password = "with a password"
 	}
 	return fmt.Sprintf("%s %q exists, %s", role, u.Name, password)

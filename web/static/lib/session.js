@@ -1,6 +1,6 @@
 // Who is logged in. All tabs of one address share the session.
 
-/** @typedef {{token: string, user: string, root: boolean, viewer?: boolean}} Session */
+/** @typedef {{token: string, user: string, root: boolean, viewer?: boolean, signOn?: boolean}} Session */
 
 const storageKey = 'atoll'
 

@@ -18,6 +18,7 @@ import { logIn } from '../shell/login.js'
  * @property {boolean} [admin]
  * @property {boolean} [viewer]
  * @property {boolean} [hasPassword]
+ * @property {{issuer?: string, suspended?: string}} [signOn]
  * @property {string} [created]
  * @property {string} [directory]
  * @property {string} [quotaBytes]
@@ -48,7 +49,18 @@ export function usage({ usedBytes, quotaBytes }) {
 
 /** @param {User} user */
 function nameCell(user) {
-  return [user.name, role(user) !== 'user' && [' ', pill(role(user), 'accent')], user.directory && h('div', { class: 'narrow soft' }, `in ${user.directory}`)]
+  const suspended = user.signOn?.suspended
+  return [
+    user.name, role(user) !== 'user' && [' ', pill(role(user), suspended ? 'soft' : 'accent')],
+    suspended && [' ', pill('suspended', 'warn'), h('div', { class: 'soft' }, `Suspended because ${suspended}.`)],
+    user.directory && h('div', { class: 'narrow soft' }, `in ${user.directory}`),
+  ]
+}
+
+/** @param {User} user */
+function passwordCell({ signOn, hasPassword }) {
+  if (signOn) return 'single sign-on'
+  return hasPassword ? 'set' : h('span', { class: 'soft' }, 'none')
 }
 
 function createUser() {
@@ -133,9 +145,9 @@ export async function usersPage({ root, signal }) {
   const actionsCell = (/** @type {User} */ user) => {
     const other = user.name !== 'root' && user.name !== currentSession()?.user
     return menu(user.name, () => [
-      { label: 'Change password…', run: () => changePassword(user).then(refresh) },
+      !user.signOn && { label: 'Change password…', run: () => changePassword(user).then(refresh) },
       { label: 'Set quota…', run: () => changeQuota(user).then(refresh) },
-      other && !user.viewer && { label: 'Change role…', run: () => toggleRole(user).then(refresh) },
+      other && !user.viewer && !user.signOn && { label: 'Change role…', run: () => toggleRole(user).then(refresh) },
       other && { label: 'Remove…', run: () => removeUser(user).then(refresh), danger: true },
     ])
   }
@@ -149,7 +161,7 @@ export async function usersPage({ root, signal }) {
       { title: 'Name', class: 'name', sortBy: user => user.name, cell: nameCell },
       { title: 'Used', class: 'number', sortBy: user => Number(user.usedBytes ?? 0), cell: usage },
       { title: 'Directory', class: 'minor', sortBy: user => user.directory ?? '', cell: user => user.directory },
-      { title: 'Password', class: 'minor', cell: user => user.hasPassword ? 'set' : h('span', { class: 'soft' }, 'none') },
+      { title: 'Password', class: 'minor', cell: passwordCell },
       { title: 'Created', class: 'minor', sortBy: user => user.created ?? '', cell: user => when(user.created) },
       { title: 'Actions', class: 'actions', cell: actionsCell },
     ],
@@ -166,6 +178,9 @@ export async function accountPage({ root, signal }) {
   const { users = [] } = await call('UserService/ListUsers', {}, signal)
   const user = users.find(candidate => candidate.name === name) ?? { name }
   fill(root,
-    pageHead('Your account', button('Change password…', () => changePassword(user))),
-    card(facts([['Name', name], ['Role', role(user)], ['Directory', user.directory], ['Used', usage(user)], ['Created', when(user.created)]])))
+    pageHead('Your account', !user.signOn && button('Change password…', () => changePassword(user))),
+    card(facts([
+      ['Name', name], ['Role', role(user)], ['Signs in at', user.signOn?.issuer],
+      ['Directory', user.directory], ['Used', usage(user)], ['Created', when(user.created)],
+    ])))
 }

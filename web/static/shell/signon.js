@@ -51,7 +51,10 @@ export async function finishSignIn(answer) {
     const reason = /^[a-z_]{1,40}$/.exec(answer.get('error') ?? '')?.[0] ?? 'no reason' // Anybody can write this address.
     throw new UserError(`The identity provider has refused the sign-in (${reason}).`)
   }
-  if (state.startsWith('paste-')) return codePage(code)
+  if (state.startsWith('paste-')) {
+    if (!/^[\w.~+/=-]+$/.test(code)) throw new UserError('This address has no code of a sign-in.') // It would end up in a terminal.
+    return codePage(code)
+  }
   if (!flow) throw new UserError('This sign-in did not begin in this tab. Sign in again.')
   saveSession(await step('finish', { flow, state, code }))
   history.replaceState(null, '', '/' + page)

@@ -3,6 +3,7 @@ package mimei
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 
@@ -113,6 +114,15 @@ func (m mimeiBackend) User(ctx context.Context, name string) (mimei.User, error)
 		return mimei.User{}, fmt.Errorf("user %q has no access to MiMei: %w", name, atoll.ErrNotExist)
 	}
 	return mimei.User{Name: u.Name, Admin: who.Admin, Mark: fmt.Sprint(u.Created.UnixNano(), " ", u.Hash), Grants: u.Grants, Right: auth.LoginRight(u)}, nil
+}
+
+// Account implements mimei.Backend.
+func (m mimeiBackend) Account(ctx context.Context, name string) (string, error) {
+	u, err := m.Catalog.User(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return "", nil
+	}
+	return u.Account(), err
 }
 
 // Register implements mimei.Backend.

@@ -15,7 +15,21 @@ import { fileURL } from '../files/gateway.js'
 /** @returns {string[]} the flags that make the command line act as this user. Root uses the server's socket. */
 export function loginFlags() {
   const user = currentSession()?.user ?? 'root'
+  if (currentSession()?.signOn) return ['--server', location.origin] // The commands use the saved login.
   return user === 'root' ? [] : ['--server', location.origin, '--user', user]
+}
+
+/**
+ * @param {Medium} medium
+ * @returns {Snippet[]} what a user of single sign-on, who has no password, runs first
+ */
+function signInSnippets({ kind }) {
+  if (!currentSession()?.signOn) return []
+  const protocol = kind === 'db' ? 'Redis' : kind === 'fs' && 'HTTP and WebDAV'
+  return [
+    ['Sign in first', shell('atoll', 'login', loginFlags())],
+    [`Get a password for ${protocol}`, ...protocol ? [shell('atoll', 'login', '--print', loginFlags())] : []],
+  ]
 }
 
 /** @param {Medium} medium */
@@ -122,7 +136,7 @@ export async function connectCard(element, medium, signal) {
     if (address) snippets.unshift(...make(medium, address))
     else element.append(h('p', { class: 'soft' }, `This server does not listen for ${protocol} clients. Start it with --${flag} HOST:PORT.`))
   }
-  for (const [title, ...lines] of snippets) {
+  for (const [title, ...lines] of [...signInSnippets(medium), ...snippets]) {
     if (lines.length > 0) element.append(h('h3', {}, title), ...lines.map(command))
   }
 }
