@@ -363,6 +363,7 @@ func (testNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func TestClockJumpEndsNoGracePeriod(t *testing.T) {
 	runCluster(t, func(t *testing.T, c *cluster) {
 		login := c.signIn("alice")
+		eventually(t, "the cluster has recorded its time", func() bool { return errorOf(c.server.Env().Catalog.RecordTime(t.Context())) == nil })
 		c.provider.inject(failsAt("", http.StatusBadGateway))
 		c.restart(server.Options{Machine: server.Machine{WallClock: func() time.Time { return time.Now().Add(48 * time.Hour) }}})
 		time.Sleep(2 * recheck)
