@@ -42,8 +42,11 @@ type routing struct {
 	aged   atoll.Ordinal // The data of segments below this ordinal belongs on the cold class.
 	early  bool          // Space is short, so age does not count.
 
-	compress bool // New coded segments are compressed.
-	room     Room // It is known only if segments may be compressed.
+	compress     bool // New coded segments are compressed.
+	recompresses bool // A compressed segment can be replaced by a smaller one, if need be in the last reserve.
+
+	space   []stream.NodeSpace // This and segment are known only if segments may be compressed.
+	segment int64              // A segment has so many bytes.
 
 	takesReplicas bool // The class can take existing data as replicas.
 	takesShards   bool // The class for shards can take more data.
@@ -54,8 +57,8 @@ func (m *Medium) routing() routing {
 	p, nodes := m.Info().Policy, m.opts.Nodes
 	r := routing{m: m, st: m.opts.Catalog.State(), policy: p, code: p.SealedCode(), takesReplicas: true, takesShards: true, compactsCoded: true}
 	r.compress = compresses(p, r.st)
-	if m.table.hasCompression.Load() {
-		r.room = m.nodeRoom()
+	if r.compress || m.table.hasCompression.Load() {
+		r.space, r.segment = nodes.Space(), m.usual().Bytes()
 	}
 	if !p.HasClasses() {
 		return r
@@ -66,6 +69,7 @@ func (m *Medium) routing() routing {
 	}
 	if shards := r.code.Data + r.code.Parity; shards > 0 {
 		r.compactsCoded = nodes.ClassReady(p.ShardClass(), shards, stream.Admitted)
+		r.recompresses = r.compress && (r.compactsCoded || nodes.ClassReady(p.ShardClass(), shards, stream.Reclaim))
 		r.takesShards = r.compactsCoded && (p.ColdClass == "" || nodes.ClassReady(p.ColdClass, shards, stream.Ordinary))
 	}
 	r.early = p.ColdClass != "" && pressure >= CoolEarly
@@ -357,6 +361,7 @@ func (t *thresholds) of(o atoll.Ordinal, s *slot) float64 {
 	switch {
 	case !t.isCold(s):
 		return t.first
+	case s.isCompressed() && !t.r.expands(o, s):
 	case !t.r.compactsCoded && t.r.belongsCoded(o, s):
 		return math.Inf(1)
 	}

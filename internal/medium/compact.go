@@ -303,7 +303,7 @@ func (m *Medium) Move(ctx context.Context, o atoll.Ordinal, live []Run) error {
 	defer func() { <-m.copies }()
 	c, err := m.copier(ctx, o, live)
 	if err == nil {
-		err = m.admitPlain(c)
+		err = m.admitMove(c)
 	}
 	if err != nil {
 		return err

@@ -7,11 +7,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // This file decides which segments are compressed, and when compressed data may become plain again (M12).
 
-// ErrExpands is the ErrNoSpace of a compaction that would write more plain bytes than it frees, while space is short.
+// ErrExpands is the ErrNoSpace of a compaction that would take more raw space than it frees, while space is short.
 var ErrExpands = fmt.Errorf("the data would expand: %w", atoll.ErrNoSpace)
 
 // compresses reports whether new coded segments are compressed. A restored catalog may have too low a level for that.
@@ -32,50 +33,150 @@ func (r *routing) awaitsEncoding(o atoll.Ordinal, s *slot) bool {
 	return r.belongsCoded(o, s) && (r.takesShards || !s.isCompressed()) && r.mayRewrite(o, s)
 }
 
-// wrongCode reports whether a coded segment lacks the policy's redundancy. A compressed one that has enough replicas
+// wrongCode reports whether a coded segment lacks the policy's redundancy. A compressed one that has the right number of replicas
 // may stay when compression is off.
 func (r *routing) wrongCode(s *slot) bool {
 	code := s.code()
-	hasReplicas := s.isCompressed() && r.code.Data == 0 && code.Data == 1 && code.Parity+1 >= r.policy.Replicas
+	hasReplicas := s.isCompressed() && r.code.Data == 0 && code.Data == 1 && code.Parity+1 == r.policy.Replicas
 	return code.Data != 0 && code != r.code && !hasReplicas
 }
 
 // expands reports whether compacting a segment now would store its compressed blocks plain.
 func (r *routing) expands(o atoll.Ordinal, s *slot) bool {
-	return s.isCompressed() && !(r.compress && r.compactsCoded && r.belongsCoded(o, s))
+	return s.isCompressed() && !(r.recompresses && r.belongsCoded(o, s))
 }
 
-// mayRewrite reports whether there is space for what compacting a segment would make of its compressed blocks.
-func (r *routing) mayRewrite(o atoll.Ordinal, s *slot) bool {
-	return !r.expands(o, s) || r.room.admits(s.needed(), s.space())
+// form says how blocks are stored: each of so many nodes of a class holds 1/data of them.
+type form struct {
+	data, nodes int
+	class       string
 }
 
-// admits reports whether a compaction may write and free so many blocks.
-func (r Room) admits(written, freed atoll.BlockNo) bool {
-	r.Free -= written.Bytes()
-	return written < freed || r.pressure() < MoveBelow
+func (r *routing) asReplicas() form { return form{1, max(r.policy.Replicas, 1), r.policy.Class} }
+
+func (r *routing) asShards() form {
+	return form{r.code.Data, r.code.Data + r.code.Parity, r.policy.ShardClass()}
 }
 
-// judge is Medium.judge, but counts the plain size of blocks that would expand.
-func (r *routing) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo) (Victim, bool) {
-	if r.expands(o, s) {
-		return r.m.judgeBy(o, s, usual, min(s.needed(), s.space()))
+// perNode returns what some blocks take on each node.
+func (f form) perNode(blocks atoll.BlockNo) int64 { return blocks.Bytes() / int64(f.data) }
+
+// formOf returns the form that a segment has, without a class.
+func (r *routing) formOf(o atoll.Ordinal, s *slot) form {
+	if code := s.code(); code.Data != 0 {
+		return form{data: code.Data, nodes: code.Data + code.Parity}
 	}
-	return r.m.judge(o, s, usual)
+	return form{data: 1, nodes: max(len(r.m.copysetOf(r.st, o, s).Nodes), 1)}
 }
 
-// admitPlain returns ErrExpands unless there is space for the plain blocks of the compressed ones among some segments.
-func (m *Medium) admitPlain(cargo ...*copier) error {
-	var written, freed atoll.BlockNo
+// rewrite returns the form in which compacting a segment now would store it, and about how many blocks that would write.
+func (r *routing) rewrite(o atoll.Ordinal, s *slot) (form, atoll.BlockNo) {
+	switch {
+	case s.isCompressed() && !r.expands(o, s):
+		return r.asShards(), s.neededSpace()
+	case r.compactsCoded && r.encodes(o, s):
+		return r.asShards(), s.needed()
+	}
+	return r.asReplicas(), s.needed()
+}
+
+// grows reports whether the live blocks of a segment may take more raw space after a compaction than before. That
+// is of interest only where compression is or was on.
+func (r *routing) grows(o atoll.Ordinal, s *slot) bool {
+	if !r.compress || r.expands(o, s) {
+		return s.isCompressed()
+	}
+	to, _ := r.rewrite(o, s)
+	from := r.formOf(o, s)
+	return to.nodes*from.data > from.nodes*to.data
+}
+
+// mayRewrite reports whether there is space for what compacting a segment would make of it.
+func (r *routing) mayRewrite(o atoll.Ordinal, s *slot) bool {
+	if !r.grows(o, s) {
+		return true
+	}
+	to, blocks := r.rewrite(o, s)
+	return r.admits(to, blocks, r.freed(o, s, to.class))
+}
+
+// freed returns the raw bytes that a segment takes on a class.
+func (r *routing) freed(o atoll.Ordinal, s *slot, class string) int64 {
+	return r.formOf(o, s).perNode(s.space()) * int64(r.st.CountInClass(r.m.copysetOf(r.st, o, s).Nodes, class))
+}
+
+// admits reports whether a compaction may write so many blocks in a form, if it frees so many raw bytes of that form's class.
+func (r *routing) admits(to form, blocks atoll.BlockNo, freed int64) bool {
+	if to.perNode(blocks)*int64(to.nodes) < freed {
+		return true
+	}
+	list := stream.SpaceFor(r.space, to.class, to.nodes)
+	if len(list) == 0 {
+		return true
+	}
+	fullest := list[min(to.nodes, len(list))-1]
+	return Room{Total: fullest.Total, Free: fullest.Free - to.perNode(blocks), Segment: r.segment}.pressure() < MoveBelow
+}
+
+// kept returns how much of a segment's space a compaction would take again.
+func (r *routing) kept(o atoll.Ordinal, s *slot) atoll.BlockNo {
+	if !s.isCompressed() || !r.grows(o, s) {
+		return s.neededSpace()
+	}
+	to, blocks := r.rewrite(o, s)
+	from := r.formOf(o, s)
+	return atoll.BlockNo(min(int64(blocks)*int64(to.nodes*from.data)/int64(to.data*from.nodes), int64(s.space())))
+}
+
+// judge is Medium.judge, but counts what compressed blocks would take after the compaction.
+func (r *routing) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo) (Victim, bool) {
+	return r.m.judgeBy(o, s, usual, r.kept(o, s))
+}
+
+// freedBy returns the raw bytes that some cargo takes on a class. It takes Medium.mu itself.
+func (r *routing) freedBy(cargo []*copier, class string) (sum int64) {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
 	for _, c := range cargo {
-		if c.from.compressed != nil {
-			written, freed = written+c.blocks(), freed+c.from.shape.Blocks()
+		if o := c.from.seg.Ordinal; r.m.table.at(o) != nil {
+			sum += r.freed(o, r.m.table.at(o), class)
 		}
 	}
-	if written > 0 && !m.nodeRoom().admits(written, freed) {
-		return fmt.Errorf("write %d blocks of medium %v to free %d: %w", written, m.id, freed, ErrExpands)
+	return sum
+}
+
+// admitCargo returns ErrExpands unless there is space to write so many blocks in place of some cargo. It takes Medium.mu itself.
+func (r *routing) admitCargo(cargo []*copier, to form, blocks atoll.BlockNo) error {
+	if freed := r.freedBy(cargo, to.class); blocks > 0 && !r.admits(to, blocks, freed) {
+		return fmt.Errorf("write %d bytes of medium %v to each of %d nodes, to free %d in all: %w", to.perNode(blocks), r.m.id, to.nodes, freed, ErrExpands)
 	}
 	return nil
+}
+
+// admitMove returns ErrExpands unless there is space for replicas of the plain blocks of a compressed segment.
+func (m *Medium) admitMove(c *copier) error {
+	if c.from.compressed == nil {
+		return nil
+	}
+	r := m.routing()
+	return r.admitCargo([]*copier{c}, r.asReplicas(), c.blocks())
+}
+
+// admit decides about a segment that replaces compressed ones, once its shape is known. It returns ErrExpands if the
+// data grows without space for that, and reports whether the segment takes less space than the cargo frees.
+func (e *encoder) admit() (frees bool, err error) {
+	if !e.recompresses() {
+		return false, nil
+	}
+	r, to := e.m.routing(), form{e.code.Data, e.code.Data + e.code.Parity, e.class}
+	if to.perNode(e.shape.Blocks())*int64(to.nodes) < r.freedBy(e.cargo, to.class) {
+		return true, nil
+	}
+	wider := func(c *copier) bool { return to.nodes*c.from.shape.Data > c.from.shape.Shards()*to.data }
+	if e.compressor != nil && !slices.ContainsFunc(e.cargo, wider) {
+		return false, nil
+	}
+	return false, r.admitCargo(e.cargo, to, e.shape.Blocks())
 }
 
 // assess decides whether the data of a segment is worth compressing, and whether it stays where it is because it is not.

@@ -66,8 +66,10 @@
 //	M11 Reading a compressed segment returns exactly the bytes that were first stored,
 //	    encrypted if they were. Live counts and remaps number its plain blocks; space
 //	    and the choice of victims count its stored ones.
-//	M12 Compaction stores compressed blocks plain only if that frees space, or leaves
-//	    the disks below MoveBelow.
+//	M12 Compaction stores compressed blocks plain, or with more redundancy, only if that
+//	    frees raw space on the class that gets them, or leaves that class below MoveBelow.
+//	    A medium that compresses changes the code of its other segments by the same rule.
+//	    Shards use the last reserve only to replace compressed segments that take more.
 //
 // # Versions, clones, views
 //

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -156,12 +157,20 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	if policy.SealedCode().Data == 0 || len(cargo) == 0 {
 		return 0, fmt.Errorf("encode %d segments of medium %v: %w", len(cargo), m.id, atoll.ErrInvalid)
 	}
+	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
+	e.compress, e.optional = compresses(policy, m.opts.Catalog.State()), !policy.NeedsShards()
+	if e.compress && !qos.Paced(ctx) {
+		defer m.haste.demand()()
+	}
 	if err := acquire(ctx, m.encodes); err != nil {
 		return 0, fmt.Errorf("encode segments of medium %v: %w", m.id, err)
 	}
 	defer func() { <-m.encodes }()
-	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
-	e.compress, e.optional = compresses(policy, m.opts.Catalog.State()), !policy.NeedsShards()
+	if e.compress && qos.Paced(ctx) {
+		leisure, end := m.haste.leisure(ctx)
+		defer end()
+		e.leisure, ctx = leisure, qos.WithPacer(ctx, leisurePacer{leisure})
+	}
 	if err := e.load(ctx, cargo); err != nil {
 		return 0, err
 	}
@@ -200,6 +209,7 @@ type encoder struct {
 	optional   bool            // Only data that is worth compressing needs a coded segment.
 	left       []atoll.Ordinal // These segments stay, because they are not worth it.
 	compressor *compressor     // It is set if some of the cargo is worth it.
+	leisure    context.Context // It is set for background work, and ends when a compaction waits for that.
 }
 
 // cargoPiece is where some blocks of the coded segment come from.
@@ -271,7 +281,11 @@ func (e *encoder) load(ctx context.Context, cargo []Cargo) error {
 		return nil // The shape follows from the frames.
 	}
 	e.shape = segment.ShapeFor(e.code.Data, e.code.Parity, e.total)
-	return cmp.Or(e.shape.Check(), e.m.admitPlain(e.cargo...))
+	if err := e.shape.Check(); err != nil || len(e.runs) == 0 {
+		return err
+	}
+	_, err := e.admit()
+	return err
 }
 
 func (e *encoder) run(ctx context.Context) error {
@@ -288,16 +302,24 @@ func (e *encoder) run(ctx context.Context) error {
 		return e.commit(ctx)
 	}
 	set, err := m.opts.Nodes.PickCodedIn(ctx, e.class, e.code.Data, e.code.Parity)
+	if err != nil && e.compressor != nil && e.recompresses() {
+		if last, lastErr := m.opts.Nodes.PickCodedToReclaim(ctx, e.class, e.code.Data, e.code.Parity); lastErr == nil {
+			set, err = last, nil
+		}
+	}
 	if err == nil {
 		set, err = m.opts.Catalog.ShardCopyset(ctx, set, e.code.Data)
 	}
 	if err != nil {
 		return err
 	}
-	read, salt, c := e.read, crypt.Salt(0), e.compressor
+	read, salt, c, frees := e.read, crypt.Salt(0), e.compressor, false
 	if c != nil {
 		defer c.memory.Release()
 		if err := c.compress(ctx); err != nil {
+			return err
+		}
+		if frees, err = e.admit(); err != nil {
 			return err
 		}
 		read, salt = c.read, c.salt
@@ -309,7 +331,7 @@ func (e *encoder) run(ctx context.Context) error {
 	if c != nil {
 		c.encodePages()
 	}
-	err = m.opts.Nodes.Encode(ctx, stream.Encoding{Seg: e.seg, Epoch: m.epoch, Shape: e.shape, Read: read})
+	err = m.opts.Nodes.Encode(ctx, stream.Encoding{Seg: e.seg, Epoch: m.epoch, Shape: e.shape, Read: read, Freeing: frees})
 	if err == nil && c != nil {
 		err = c.readBack(ctx)
 	}
@@ -593,10 +615,11 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	usual := m.usual()
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		wrong := r.wrongCode(s) || r.mustMove(o, s)
-		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(o, s) || m.refused(o))) {
+		lacksReplicas := whole && (narrow(o, s) || m.refused(o))
+		if !(wrong && r.hasTarget(o, s)) && !lacksReplicas {
 			return
 		}
-		if v, ok := m.judge(o, s, usual); ok && len(list) < most && r.mayRewrite(o, s) {
+		if v, ok := m.judge(o, s, usual); ok && len(list) < most && (lacksReplicas && s.code().Data == 0 || r.mayRewrite(o, s)) {
 			list = append(list, v)
 		}
 	})

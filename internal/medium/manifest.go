@@ -408,6 +408,11 @@ func (m *Medium) adopt(d *draft, ref Ref, due time.Time) {
 	}
 	m.adoptRemaps(d, due)
 	m.adoptTable(d)
+	if d.ck != nil && d.ck.moved != nil {
+		if e := d.ck.moved.coded; e != nil && (e.Stored > 0 || e.Incompressible) {
+			t.noteAllLive(d.ck.moved.seg.Ordinal)
+		}
+	}
 	for _, o := range d.dropped {
 		m.adoptDrop(o, due)
 	}

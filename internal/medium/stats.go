@@ -77,8 +77,8 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 		s.Stored += sl.space().Bytes()
 		dead := (sl.space() - sl.neededSpace()).Bytes()
 		s.Dead += dead
-		if t != nil && t.r.expands(o, sl) { // Only the gain is space that can come (E4).
-			dead = (sl.space() - min(sl.needed(), sl.space())).Bytes()
+		if t != nil && sl.isCompressed() { // Only the gain is space that can come (E4).
+			dead = (sl.space() - t.r.kept(o, sl)).Bytes()
 		}
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead

@@ -33,6 +33,8 @@ type table struct {
 	live atomic.Int64
 	// hasCompression says that an entry is or was one that only format level 8 can store.
 	hasCompression atomic.Bool
+
+	knownLive map[route]int32 // At least so many of the blocks that moved there are in use. This is not stored.
 }
 
 // chunk is a run of chunkEntries slots.
@@ -136,6 +138,7 @@ func (s *slot) body(m atoll.MediumID, o atoll.Ordinal) body {
 
 func newTable() *table {
 	t := &table{rare: map[atoll.Ordinal]*rare{}, moved: sources{}, remapsIn: sources{}, deltas: map[Ref][]atoll.Ordinal{}, onlyIndex: map[atoll.Ordinal]bool{}}
+	t.knownLive = map[route]int32{}
 	t.chunks.Store(&[]*chunk{})
 	return t
 }
@@ -369,6 +372,7 @@ func (t *table) ownVersions(man *manifest, delta int32) {
 // save sets the count that the manifest in force has of a segment.
 func (t *table) save(o atoll.Ordinal, count int32) {
 	t.countMoved(o, -1)
+	t.lowerKnownLive(o, t.at(o).saved-count)
 	t.at(o).saved = count
 	t.countMoved(o, +1)
 }

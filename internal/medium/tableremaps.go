@@ -65,6 +65,11 @@ func (t *table) setRemap(o atoll.Ordinal, ref Ref, targets []target) {
 		}
 		t.remapsIn.remove(s.remapAt.Ordinal, o)
 		t.countRemap(o, -1)
+		for _, l := range c.links[from:to] {
+			if r := (route{o, l.ordinal}); t.knownLive[r] > 0 && !slices.Contains(targets, l.target) {
+				delete(t.knownLive, r)
+			}
+		}
 	}
 	c.remapMu.Lock()
 	s.remapAt = ref
@@ -91,19 +96,53 @@ func (t *table) countRemap(o atoll.Ordinal, sign int32) {
 }
 
 // countMoved adds the saved count of a compacted segment to those that hold its blocks, or subtracts it.
-// It assumes that as large a part of the moved blocks has died in each.
+// Beyond what is known to be live, it assumes that as large a part of the moved blocks has died in each.
 func (t *table) countMoved(o atoll.Ordinal, sign int32) {
 	c, i := t.chunkOf(o), slotOf(o)
 	from, to := c.linksOf(i)
-	total := int64(0)
+	total, rest := int64(0), int64(c.slots[i].saved)
 	for _, l := range c.links[from:to] {
-		total += int64(l.blocks)
+		known := int64(t.knownLive[route{o, l.ordinal}])
+		total, rest = total+int64(l.blocks)-known, max(rest-known, 0)
 	}
 	for _, l := range c.links[from:to] {
 		if holder := t.chunkOf(l.ordinal); holder != nil {
-			share := (int64(c.slots[i].saved)*int64(l.blocks) + total - 1) / max(total, 1)
+			known := int64(t.knownLive[route{o, l.ordinal}])
+			share := known + max(rest*(int64(l.blocks)-known)+total-1, 0)/max(total, 1)
 			holder.slots[slotOf(l.ordinal)].movedIn += sign * min(l.blocks, int32(share))
 			holder.counted = false
+		}
+	}
+}
+
+// route names a compacted segment and one of its targets.
+type route struct{ source, target atoll.Ordinal }
+
+// noteAllLive records that compaction has just written a segment, so that none of it is dead. Compression separates data from
+// index pages, which die sooner. Otherwise their death would count against the data, however often that is compacted.
+func (t *table) noteAllLive(seg atoll.Ordinal) {
+	for _, o := range t.moved[seg] {
+		targets := t.targets(o)
+		for _, p := range targets {
+			if live := min(p.blocks, t.at(o).saved); p.ordinal == seg && live > 0 && len(targets) > 1 {
+				t.countMoved(o, -1)
+				t.knownLive[route{o, seg}] = live
+				t.countMoved(o, +1)
+			}
+		}
+	}
+}
+
+// lowerKnownLive allows for the death of n blocks of a compacted segment, which may have been in any of its targets.
+func (t *table) lowerKnownLive(o atoll.Ordinal, n int32) {
+	if n <= 0 || len(t.knownLive) == 0 {
+		return
+	}
+	for _, p := range t.targets(o) {
+		if r := (route{o, p.ordinal}); t.knownLive[r] > n {
+			t.knownLive[r] -= n
+		} else {
+			delete(t.knownLive, r)
 		}
 	}
 }

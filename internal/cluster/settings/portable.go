@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/qos"
@@ -23,6 +24,8 @@ type Portable struct {
 	ColdClass   string  `json:"coldClass,omitempty"`
 	ColdSeconds float64 `json:"coldSeconds,omitempty"`
 	Compress    bool    `json:"compress,omitempty"`
+	// CompressSeconds is the age without a cold class. Older releases refuse ColdSeconds then, and drop Class with it.
+	CompressSeconds float64 `json:"compressSeconds,omitempty"`
 
 	MinReplicas int `json:"minReplicas,omitempty"`
 
@@ -49,6 +52,9 @@ func Export(m catalog.Medium) Portable {
 		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(), Compress: s.Compress,
 		ScheduleLockSeconds: s.ScheduleLock.Seconds(), SkipUnchanged: s.SkipUnchanged,
 	}
+	if p.ColdClass == "" {
+		p.ColdSeconds, p.CompressSeconds = 0, p.ColdSeconds
+	}
 	if s.Cache == Volatile {
 		p.Cache, p.Volatile = string(Writeback), true
 	}
@@ -67,7 +73,7 @@ func Export(m catalog.Medium) Portable {
 // limit that it does not know.
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas, Exclusive: p.Exclusive}
-	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
+	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(cmp.Or(p.ColdSeconds, p.CompressSeconds) * float64(time.Second))}
 	s.Compress = p.Compress
 	s.ScheduleLock, s.SkipUnchanged = time.Duration(p.ScheduleLockSeconds*float64(time.Second)), p.SkipUnchanged
 	if p.Volatile {
@@ -87,7 +93,7 @@ func (p Portable) Settings() Settings {
 // ForMirror leaves out what the operator of each cluster decides alone.
 func (p Portable) ForMirror() Portable {
 	p.Redundancy, p.Quota, p.Schedule, p.Limits = "", 0, "", nil
-	p.Class, p.ColdClass, p.ColdSeconds, p.Compress = "", "", 0, false
+	p.Class, p.ColdClass, p.ColdSeconds, p.Compress, p.CompressSeconds = "", "", 0, false, 0
 	p.ScheduleLockSeconds, p.SkipUnchanged = 0, false
 	return p
 }

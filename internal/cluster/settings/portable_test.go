@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -27,5 +28,13 @@ func TestEverySettingIsPortable(t *testing.T) {
 		if got, want := carries(p.ForMirror()), !slices.Contains(notMirrored, key); got != want {
 			t.Errorf("a mirror carries %s: %v, want %v", key, got, want)
 		}
+	}
+}
+
+// Release 0.4.0 drops all classes of a copy that has coldSeconds without a cold class.
+func TestAgeOfCompressionHasItsOwnKey(t *testing.T) {
+	p := Export(catalog.Medium{Policy: catalog.Policy{Replicas: 3, Classes: catalog.Classes{Class: "ssd", ColdAfter: time.Hour, Compress: true}}})
+	if p.ColdSeconds != 0 || p.Settings().Classes.ColdAfter != time.Hour || p.ForMirror().Settings().Classes.ColdAfter != 0 {
+		t.Errorf("%+v", p)
 	}
 }

@@ -89,7 +89,7 @@ func (v *Volume) EstimateCompression(ctx context.Context) (Estimate, error) {
 	}
 	e := Estimate{Plain: v.mappedPages() * atoll.BlockSize, Sampled: s.sampled}
 	e.Stored = e.Plain
-	if s.stored < s.plain {
+	if s.stored < s.plain && float64(s.plain-s.stored) >= medium.LeastSaving*float64(s.own) {
 		e.Stored = int64(float64(e.Plain) * float64(s.stored) / float64(s.plain))
 	}
 	return e, nil
@@ -102,6 +102,7 @@ type sampler struct {
 
 	mu                     sync.Mutex
 	plain, stored, sampled int64
+	own                    int64 // Compression would look at this part of plain.
 }
 
 func (s *sampler) run(ctx context.Context) error {
@@ -155,8 +156,11 @@ func (s *sampler) leaf(ctx context.Context, first pageNo, n int) error {
 		return err
 	}
 	var mapped []pageNo
+	inherited := int64(0) // A clone's setting does not change what its ancestors store.
 	for i, loc := range locs {
-		if loc != 0 {
+		if loc != 0 && loc.Ordinal() < s.v.base {
+			inherited += atoll.BlockSize
+		} else if loc != 0 {
 			mapped = append(mapped, first+pageNo(i))
 		}
 	}
@@ -179,6 +183,9 @@ func (s *sampler) leaf(ctx context.Context, first pageNo, n int) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.plain, s.stored, s.sampled = s.plain+plain, s.stored+stored, s.sampled+int64(len(picks))*atoll.BlockSize
+	if len(picks) > 0 {
+		s.own += plain
+	}
+	s.plain, s.stored, s.sampled = s.plain+plain+inherited, s.stored+stored+inherited, s.sampled+int64(len(picks))*atoll.BlockSize
 	return nil
 }

@@ -33,7 +33,11 @@ func (r *reclaimer) noteOutcome(o atoll.Ordinal, err error) {
 	if r.mu.damaged == nil {
 		r.mu.damaged = map[atoll.Ordinal]postponed{}
 	}
-	r.mu.damaged[o] = postponed{since: time.Now(), pause: min(max(2*r.mu.damaged[o].pause, hardRest), maxPostponed)}
+	longest := maxPostponed
+	if !medium.Damaged(err) { // Nodes or space may be back at any time.
+		longest = easyRest
+	}
+	r.mu.damaged[o] = postponed{since: time.Now(), pause: min(max(2*r.mu.damaged[o].pause, hardRest), longest)}
 }
 
 // victims returns the best segments to compact, without those that are postponed. There are at least n, if so many are worth it.

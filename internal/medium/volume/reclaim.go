@@ -377,6 +377,9 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	defer v.reclaim.working.Add(-1)
 	defer v.pool.takeCompaction(ctx, s)()
 	moved, err := v.compact(ctx, victim.Ordinal)
+	if victim.Compressed && err == nil { // Blocks counts stored blocks, and moved plain ones.
+		moved = victim.Live
+	}
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
 	v.reclaim.noteOutcome(victim.Ordinal, err)
 	took := time.Since(begun)

@@ -41,7 +41,8 @@ func (w *Worker) moveClasses(ctx context.Context) {
 	c := &classMover{w: w, paused: map[atoll.MediumID]pause{}}
 	active := func() bool {
 		st := w.cat.State()
-		mayCompress := len(st.Codes) > 0 && time.Now().After(c.rest) // A medium that compresses has a code.
+		// A medium that compresses has a code.
+		mayCompress := st.Cluster.Level >= catalog.LevelCompression && len(st.Codes) > 0 && time.Now().After(c.rest)
 		return w.leadsVerified() && (len(st.Classes) > 0 || mayCompress)
 	}
 	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})

@@ -85,8 +85,21 @@ func (n *Nodes) PickCodedIn(ctx context.Context, diskClass string, data, parity 
 	if diskClass == "" {
 		return n.PickCoded(ctx, data, parity)
 	}
-	st, size := n.catalog.State(), data+parity
-	for _, class := range []Class{Ordinary, Admitted} {
+	return n.pickShardsIn(ctx, diskClass, data+parity, Ordinary, Admitted)
+}
+
+// PickCodedToReclaim is PickCodedIn for an Encoding that is Freeing. It also takes nodes that have only their last reserve.
+func (n *Nodes) PickCodedToReclaim(ctx context.Context, diskClass string, data, parity int) (catalog.Copyset, error) {
+	if diskClass == "" {
+		return n.pickAll(ctx, catalog.Policy{Replicas: data + parity, MinReplicas: data + parity}, Reclaim)
+	}
+	return n.pickShardsIn(ctx, diskClass, data+parity, Reclaim)
+}
+
+// pickShardsIn picks size nodes of a disk class, in the first of some reserves in which that succeeds.
+func (n *Nodes) pickShardsIn(ctx context.Context, diskClass string, size int, classes ...Class) (catalog.Copyset, error) {
+	st := n.catalog.State()
+	for _, class := range classes {
 		if !n.ClassReady(diskClass, size, class) {
 			continue
 		}

@@ -23,6 +23,8 @@ type Encoding struct {
 	// Read fills dst with the segment's blocks from b on. It is called by
 	// several goroutines at once.
 	Read func(ctx context.Context, b atoll.BlockNo, dst []byte) error
+	// Freeing lets the shards use the last reserve. They must replace more than they take.
+	Freeing bool
 }
 
 // readBackPiece is how many bytes of a shard are read back at once.
@@ -104,8 +106,12 @@ func (n *Nodes) coder(data, parity int) (reedsolomon.Encoder, error) {
 func (w *encoding) run(ctx context.Context) error {
 	s := w.Shape
 	size := s.Length() + segment.FooterBlocks(s.Batches(), int(s.Length()))
+	class := Admitted
+	if w.Freeing {
+		class = Reclaim
+	}
 	err := w.all(ctx, func(ctx context.Context, i int) error {
-		return w.nodes[i].Create(ctx, w.Seg, w.Epoch, max(size, 4)|wire.Reserve)
+		return w.nodes[i].Create(ctx, w.Seg, w.Epoch, max(size, 4)|class.bits())
 	})
 	if err != nil {
 		return fmt.Errorf("create: %w", err)
