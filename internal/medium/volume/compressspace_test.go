@@ -108,7 +108,7 @@ func TestMoreRedundancyWaitsForSpace(t *testing.T) {
 
 func TestRecompressionUsesLastReserve(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
-		const disk, pages = 32 << 20, 1024
+		const disk, pages = 256 << 20, 1024
 		r.Limit(disk)
 		time.Sleep(time.Millisecond)
 		r.create(catalog.KindVolume, compressing(threeReplicas))
@@ -120,9 +120,12 @@ func TestRecompressionUsesLastReserve(t *testing.T) {
 				seg.Ordinal++
 				return r.Node(id).Create(t.Context(), seg, 1, blocks)
 			}
-			for take(64|wire.Reserve) == nil {
+			for size := atoll.BlockNo(4096); size >= 16; {
+				if take(size|wire.Reserve) != nil {
+					size /= 4
+				}
 			}
-			no(t, take(atoll.BlockNo(atoll.ReservesFor(disk).Admitted/4/atoll.BlockSize)|wire.Reserve|wire.Reclaim))
+			no(t, take(atoll.BlockNo(atoll.ReservesFor(disk).Admitted/2/atoll.BlockSize)|wire.Reserve|wire.Reclaim))
 		}
 		time.Sleep(2 * time.Second)
 		r.thin(pages, 6)
