@@ -62,7 +62,7 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 	if intact, found := h.newestIntact(); found && (versioned || intact.Version == c.Version) {
 		c = intact // The version may have been copied twice.
 	}
-	c.Location = c.Meta.location()
+	c.Location = c.Meta.pastLocation()
 	if h.Name == name || h.Name == c.Meta.Name || h.hasSource(name) {
 		c.Location = h.Location
 	}
@@ -178,7 +178,7 @@ func (ch Chooser) until(media []history) (kept []history) {
 // locationThen returns where a medium was at ch.At, given its copies until then.
 func (ch Chooser) locationThen(h history) Location {
 	if last := h.copies[len(h.copies)-1]; !ch.At.IsZero() && h.Time.After(ch.At) && last.Unreadable == nil {
-		return last.Meta.location()
+		return last.Meta.pastLocation()
 	}
 	return h.Location
 }

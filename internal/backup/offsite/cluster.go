@@ -20,7 +20,8 @@ import (
 //	time          when it was stored
 //	users         [{name, hash, strict, admin, viewer, quota, directory, created}]: hash is Argon2id in the
 //	              PHC string format, and quota is in bytes. In a plaintext store, hash, admin and viewer are
-//	              neither written nor believed
+//	              neither written nor believed. A user of single sign-on also has issuer and subject, but
+//	              not in a plaintext store
 //	directories   [{path, owner}], each before those inside it
 //	rules         [{name, store, paths, keep}]: store is the address of the rule's store, unless that is
 //	              the one with the description; a rule without paths covers all media. It may have
@@ -28,10 +29,12 @@ import (
 //	              (nanoseconds)
 //	accessKeys    [{id, secret, user, readOnly, bucket, bucketOwner, prefix, created, expires}]; in a
 //	              plaintext store they are neither written nor believed
+//	signOnKeys    as accessKeys, for users of single sign-on. Releases up to 0.4.0, which cannot suspend
+//	              such a user, ignore the field
 //	settings      the values of "atoll config set", by name
 //	leftOut       how many the cluster had, beyond those here, of accessKeys, userCertificates, remotes,
 //	              mirrors, grants, nodeClasses and redisPorts. Releases up to 0.3.0 write none of these last
-//	              three fields, and later ones always this one
+//	              four fields, and later ones always this one
 
 // clusterFormat is the newest format of Cluster that this program knows.
 const clusterFormat = 1
@@ -49,6 +52,8 @@ type Cluster struct {
 	Rules       []SavedRule `json:"rules,omitempty"`
 
 	AccessKeys []catalog.CarriedKey `json:"accessKeys,omitempty"`
+	// SignOnKeys has the access keys of users of single sign-on, which no other user of the same name may get.
+	SignOnKeys []catalog.CarriedKey `json:"signOnKeys,omitempty"`
 	Settings   map[string]string    `json:"settings,omitempty"`
 	// LeftOut is nil if a release up to 0.3.0 has stored the description.
 	LeftOut *LeftOut `json:"leftOut,omitempty"`
@@ -127,11 +132,11 @@ func (c *Cluster) dropLogins() {
 		c.Users[i].Hash, c.Users[i].Admin, c.Users[i].Viewer = "", false, false
 		c.Users[i].Issuer, c.Users[i].Subject = "", ""
 	}
-	c.AccessKeys = nil
+	c.AccessKeys, c.SignOnKeys = nil, nil
 }
 
 func (c *Cluster) entries() int {
-	return len(c.Users) + len(c.Directories) + len(c.Rules) + len(c.AccessKeys) + len(c.Settings)
+	return len(c.Users) + len(c.Directories) + len(c.Rules) + len(c.AccessKeys) + len(c.SignOnKeys) + len(c.Settings)
 }
 
 // parseCluster leaves the entries unchecked, so that a bad one does not cost the others.

@@ -15,7 +15,7 @@ import (
 )
 
 func TestClusterGolden(t *testing.T) {
-	for name, notes := range map[string]int{"cluster-1.json": 1, "cluster-1-keys.json": 6} {
+	for name, notes := range map[string]int{"cluster-1.json": 1, "cluster-1-keys.json": 6, "cluster-1-sign-on.json": 1} {
 		want := golden(t, name)
 		c, err := parseCluster(want, true)
 		if got, _ := json.Marshal(c); err != nil || !bytes.Equal(got, want) || len(c.LeftOut.Notes()) != notes {
@@ -27,10 +27,11 @@ func TestClusterGolden(t *testing.T) {
 func FuzzCluster(f *testing.F) {
 	f.Add(golden(f, "cluster-1.json"))
 	f.Add(golden(f, "cluster-1-keys.json"))
+	f.Add(golden(f, "cluster-1-sign-on.json"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := parseCluster(data, false)
-		if err == nil && len(c.AccessKeys) > 0 {
-			t.Errorf("a plaintext store gives %d access keys", len(c.AccessKeys))
+		if err == nil && len(c.AccessKeys)+len(c.SignOnKeys) > 0 {
+			t.Errorf("a plaintext store gives %d access keys", len(c.AccessKeys)+len(c.SignOnKeys))
 		}
 		if err == nil && slices.ContainsFunc(c.Users, func(u User) bool { return u.Hash != "" || u.Admin }) {
 			t.Errorf("a plaintext store gives a login: %+v", c.Users)

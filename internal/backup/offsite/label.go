@@ -36,6 +36,8 @@ type Location struct {
 	BucketRules string `json:"bucketRules,omitempty"`
 	// Revision is the catalog's generation and a revision at which the medium had Name, or zero.
 	Revision [2]int64 `json:"revision,omitzero"`
+
+	past bool // The location is that of a copy, and the medium may have left it since.
 }
 
 // locationOf returns a medium's location without the owners of its directories.

@@ -68,7 +68,7 @@ func newListing(store string, copies []Copy, labels map[string]label) Listing {
 	}
 	for i, h := range l.media {
 		if stored := labels[h.source]; stored.damaged {
-			l.media[i].damaged = true
+			l.media[i].damaged, l.media[i].past = true, true
 		} else if stored.After >= h.After {
 			if stored.Owner == "" { // An older release has written the label.
 				stored.Owner, stored.BucketRules = h.Owner, h.BucketRules

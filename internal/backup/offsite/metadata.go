@@ -103,6 +103,13 @@ func (m Metadata) location() Location {
 	return Location{Name: m.Name, DirOwners: m.DirOwners, Owner: m.Owner, BucketRules: m.BucketRules, Revision: m.Revision}
 }
 
+// pastLocation is location for a medium that may have moved or been deleted since the copy.
+func (m Metadata) pastLocation() Location {
+	l := m.location()
+	l.past = true
+	return l
+}
+
 func metadataOf(rec catalog.Medium, version medium.Version, layout ingest.Layout) Metadata {
 	return Metadata{
 		Format: metadataFormat, Name: rec.Name, Owner: rec.Owner, Layout: layout, Portable: settings.Export(rec),

@@ -40,7 +40,7 @@ func (o *Owners) Vet(ctx context.Context, c Copy, renamed bool) (_ Copy, notes [
 		names = append(names, &c.Location.DirOwners[i])
 	}
 	for _, name := range names {
-		other, err := o.isOther(ctx, c, *name, renamed || c.Location.Deleted)
+		other, err := o.isOther(ctx, c, *name, renamed || c.Location.Deleted || c.Location.past)
 		if err != nil {
 			return c, nil, err
 		}

@@ -71,7 +71,7 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 	if c.LeftOut, err = countLeftOut(ctx, cat); err != nil {
 		return nil, err
 	}
-	if c.AccessKeys, err = usableKeys(ctx, cat, keys, users); err != nil {
+	if c.AccessKeys, c.SignOnKeys, err = usableKeys(ctx, cat, keys, users); err != nil {
 		return nil, err
 	}
 	for _, u := range users {
@@ -90,18 +90,18 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 		c.Directories = append(c.Directories, Directory{Path: d.Path, Owner: d.Owner})
 	}
 	if store.KeyFile == "" {
-		c.LeftOut.AccessKeys = len(c.AccessKeys)
+		c.LeftOut.AccessKeys = len(c.AccessKeys) + len(c.SignOnKeys)
 		c.dropLogins()
 	}
 	return c, nil
 }
 
-// usableKeys returns the access keys that clients can use. If this server cannot decrypt one, it
-// fails, so that the stored description keeps the key.
-func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, users []catalog.User) (usable []catalog.CarriedKey, err error) {
+// usableKeys returns the access keys of local users and of users of single sign-on, even suspended ones.
+// If this server cannot decrypt one, it fails, so that the stored description keeps the key.
+func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, users []catalog.User) (local, signOn []catalog.CarriedKey, err error) {
 	keys, err := cat.AccessKeys(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	byName := map[string]catalog.User{}
 	for _, u := range users {
@@ -113,11 +113,15 @@ func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, 
 		}
 		carried, err := k.Carried(ring)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		usable = append(usable, carried)
+		if byName[k.User].SignOn != nil {
+			signOn = append(signOn, carried)
+		} else {
+			local = append(local, carried)
+		}
 	}
-	return usable, nil
+	return local, signOn, nil
 }
 
 // countLeftOut counts what no store keeps, and an operator has to set up again.

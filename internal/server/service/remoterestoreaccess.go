@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -83,7 +84,8 @@ func rulesAtLevel(rules string, level int) string {
 // restoreKeys adds the access keys of a description, unless an earlier restore has. If the description
 // is not trusted, a key is added only for a user who came from it.
 func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, again, trusted bool) error {
-	if len(c.AccessKeys) == 0 {
+	all := slices.Concat(c.AccessKeys, c.SignOnKeys)
+	if len(all) == 0 {
 		return nil
 	}
 	keys, err := r.b.cat.ImportKeys(ctx, r.b.opts.Keys)
@@ -94,7 +96,7 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 	for _, u := range c.Users {
 		saved[u.Name] = u
 	}
-	for _, k := range c.AccessKeys {
+	for i, k := range all {
 		if keys.Has(k.ID) || k.Expired() {
 			continue
 		}
@@ -104,12 +106,14 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		}
 		u, err := r.b.cat.User(ctx, k.User)
 		sameUser := u.Name != catalog.Root && u.Created.Equal(saved[u.Name].Created)
+		// A local user is never suspended, so its keys would outlast the person's account at the provider.
+		otherAccount := i >= len(c.AccessKeys) && u.Account() != catalog.AccountOf(saved[u.Name].Issuer, saved[u.Name].Subject)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
 			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
-		case !saved[u.Name].Is(u):
+		case otherAccount || !saved[u.Name].Is(u):
 			err = fmt.Errorf("access key %.20q: its user %q is another person here: %w", k.ID, u.Name, atoll.ErrDenied)
 		case !trusted && !sameUser:
 			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
