@@ -83,6 +83,7 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	}
 	bucket, _ := objects.(objstore.Bucket)
 	if bucket != nil && !rec.AsOf.IsZero() {
+		opts.Past = true
 		if objects, err = remote.AsOf(bucket, rec.AsOf, opts.Key); err != nil {
 			return nil, err
 		}

@@ -214,7 +214,7 @@ func (l *locker) findReached(ctx context.Context, c *lockedCopy) error {
 			c.salvaged = true
 		case err == nil:
 			c.reached = &n
-		case !isDamage(err):
+		case !isUnusableNote(err):
 			return err
 		}
 	}

@@ -87,7 +87,7 @@ func (s *lockingStore) names(prefixes ...string) (names []string) {
 func (s *lockingStore) data() []string { return s.names(indexPrefix, packsPrefix, refsPrefix) }
 
 func (s *lockingStore) asOf(t time.Time) *Remote {
-	return must(Open(s.t.Context(), must(AsOf(s.Bucket, t, testKey(s.t)))(s.t), Options{Key: testKey(s.t)}))(s.t).small()
+	return must(Open(s.t.Context(), must(AsOf(s.Bucket, t, testKey(s.t)))(s.t), Options{Key: testKey(s.t), Past: true}))(s.t).small()
 }
 
 func wantNames(t *testing.T, what string, got, want []string) {
@@ -103,7 +103,7 @@ func TestObjectLock(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *lockingStore){
 		"copies outlast the key": lockedCopiesOutlastTheKey, "resume": lockingResumes, "tampering": lockingAfterTampering, "space": spaceAfterLocks,
 		"backdated junk": backdatedJunk, "false notes": falseNotes, "damaged index": lockingPastDamage, "deleted copy": deletedCopyIsReported,
-		"late label": lateLabelIsLocked,
+		"late label": lateLabelIsLocked, "later format": junkOfLaterFormat,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

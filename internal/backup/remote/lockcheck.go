@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/atollstore/atoll/internal/backup/remote/objstore"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Notes can be wrong: a store may have been copied to another bucket, or somebody else may have its key.
@@ -89,6 +90,12 @@ func (l *locker) discardNotes(ctx context.Context, notes ...lockNote) {
 	}
 }
 
+// isUnusableNote reports whether reading a note has failed because of the note. Anybody who can write to the store can
+// add such a note, so it must not stop the locking.
+func isUnusableNote(err error) bool {
+	return isDamage(err) || errors.Is(err, atoll.ErrVersion) || errors.Is(err, objstore.ErrArchived)
+}
+
 // findDeleted reports, once, the locked copies that are not among refs and whose notes remain. Atoll deletes
 // the notes of a copy before its reference.
 func (l *locker) findDeleted(ctx context.Context, refs []ref) error {
@@ -111,7 +118,7 @@ func (l *locker) findDeleted(ctx context.Context, refs []ref) error {
 			if _, err := l.get(ctx, kindMarker, n.name(), 0); err == nil {
 				l.result.Deleted = append(l.result.Deleted, id.String())
 				break
-			} else if !isDamage(err) {
+			} else if !isUnusableNote(err) {
 				return err
 			}
 		}

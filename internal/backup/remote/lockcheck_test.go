@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"encoding/binary"
 	"errors"
 	"slices"
 	"testing"
@@ -101,6 +102,30 @@ func falseNotes(t *testing.T, s *lockingStore) {
 
 	note(9000)
 	wantLocked("a note for a distant date", 3, 0)
+}
+
+// A header that claims a later format needs no key. Such objects stop neither the locking nor a look at the past.
+func junkOfLaterFormat(t *testing.T, s *lockingStore) {
+	ctx, v := t.Context(), firstVersion(12)
+	c := copyOf(t, s.r, v)
+	id := must(parseCopyID(c.ID))(t)
+	junk := s.read(id.name(stageCopy))
+	binary.LittleEndian.PutUint16(junk[8:], formatVersion+1)
+	binary.LittleEndian.PutUint32(junk[24:], checksum(junk[:24]))
+	other := id
+	other.session++
+	for _, of := range []copyID{id, other} {
+		check(t, s.r.store.Put(ctx, lockNote{id: of, until: inDays(1).Unix()}.name(), junk))
+	}
+	wantNames(t, "beside such notes", must(s.lockFor(1))(t), s.data())
+
+	check(t, s.r.store.Put(ctx, other.name(stageCopy), junk))
+	past := s.asOf(s3test.NextSecond())
+	intact := slices.DeleteFunc(must(past.List(ctx, ""))(t), func(c Copy) bool { return c.Damaged })
+	if len(intact) != 1 || intact[0].ID != c.ID {
+		t.Errorf("the view has the intact copies %+v", intact)
+	}
+	check(t, restores(past, c.ID, v))
 }
 
 func lockingPastDamage(t *testing.T, s *lockingStore) {

@@ -34,6 +34,9 @@ type Options struct {
 	Create bool
 	// Memory bounds the buffers of each running operation, in bytes, and so its parallelism.
 	Memory int64
+	// Past says that the store is a result of AsOf. Anybody who could write to it may have added an object that
+	// claims a later format, so such an object counts as damage.
+	Past bool
 }
 
 // Remote is an opened store. Its methods may be called concurrently, from any number of processes.
@@ -43,6 +46,7 @@ type Remote struct {
 	decoder *zstd.Decoder
 	workers int
 	created bool
+	past    bool
 	blocks  *blockCache // blocks is set only in the Remote with which a prune reads indexes.
 
 	// Tests lower these.
@@ -64,7 +68,7 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 		return nil, err
 	}
 	r := &Remote{
-		store: store, sealer: newSealer(o.Key), decoder: decoder,
+		store: store, sealer: newSealer(o.Key), decoder: decoder, past: o.Past,
 		workers:   int(min((memory-indexMemory)/workerMemory, maxWorkers)),
 		packPages: packPages, blockExtents: blockExtents, batchPacks: batchPacks, checkedPacks: checkedPacks,
 	}
@@ -156,7 +160,7 @@ func (r *Remote) get(ctx context.Context, kind objectKind, name string, guess in
 // getEnvelope is readEnvelope within a store whose key is known to be right.
 func (r *Remote) getEnvelope(ctx context.Context, kind objectKind, name, signedName string, guess int) ([]byte, int, error) {
 	body, size, err := r.readEnvelope(ctx, kind, name, signedName, guess)
-	if errors.Is(err, atoll.ErrIdentity) && size < 0 {
+	if size < 0 && (errors.Is(err, atoll.ErrIdentity) || r.past && errors.Is(err, atoll.ErrVersion)) {
 		err = fmt.Errorf("%v: %w", err, atoll.ErrCorrupt)
 	}
 	return body, size, err
