@@ -69,6 +69,7 @@ func testRights(t *testing.T) {
 		{true, false, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true}},
 		{true, false, &atollv1.CheckVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.CheckVolumeRequest{Id: id}},
+		{true, false, &atollv1.EstimateCompressionRequest{Name: "disk"}},
 		{true, false, &atollv1.CreateVersionRequest{Media: []string{"disk"}}},
 		{true, false, &atollv1.CreateVersionRequest{Media: []string{"none", "hers/disk"}}},
 		{true, false, &atollv1.ListVersionsRequest{Name: "disk"}},
