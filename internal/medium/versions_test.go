@@ -500,7 +500,12 @@ func TestMoveBesides(t *testing.T) {
 				for i, v := range b.m.Victims(len(moved)) {
 					o, runs, err := b.pick(v.Ordinal)
 					must(t, err)
-					wg.Go(func() { moved[i] = b.m.Move(context.Background(), o, runs) })
+					wg.Go(func() {
+						moved[i] = b.m.Move(context.Background(), o, runs)
+						if _, stored := b.m.Length(o); !stored && errors.Is(moved[i], atoll.ErrNotExist) {
+							moved[i] = nil // The writes below emptied it, and a checkpoint dropped it, before Move began.
+						}
+					})
 				}
 				for range 1 + rng.IntN(6) {
 					must(t, b.m.Roll(context.Background(), catalog.Bulk))

@@ -17,7 +17,7 @@ import (
 // BindKeys replaces the keys in a volume's addresses by keys that last only as long as the caller's grant. The primary
 // cannot issue those, because a forwarded call does not name its user. Root's token and names without a record keep
 // plain keys, and so does every owner while some server does not support bound keys. A grantee never gets a plain key,
-// nor the server's socket, whose clients may do everything.
+// and gets the server's socket, whose clients may do everything, only if there is no other address.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
 	owns := FromCaller(who).May(Manage, v.Owner)
 	if !owns {
@@ -100,9 +100,13 @@ func RemoveKeys(v *atollv1.Volume) {
 	}
 }
 
-// RemoveSockets takes those of a volume's addresses away at which the server trusts every client.
+// RemoveSockets takes those of a volume's addresses away at which the server trusts every client, unless it has no
+// others. A grantee who may open the socket of such a server can then still use the volume.
 func RemoveSockets(v *atollv1.Volume) {
-	v.Urls = slices.DeleteFunc(v.Urls, func(address string) bool { return strings.HasPrefix(address, "nbd+unix:") })
+	others := slices.DeleteFunc(slices.Clone(v.Urls), func(address string) bool { return strings.HasPrefix(address, "nbd+unix:") })
+	if len(others) > 0 {
+		v.Urls = others
+	}
 }
 
 // PreferKeys puts a volume's address with a key first. A connection to the socket would not end with the caller's access.
