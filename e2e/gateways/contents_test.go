@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/mimei"
 )
 
 // contentsDriver is a driver whose usual client needs more than access to a medium's contents.
@@ -59,7 +60,7 @@ func dialByKey(ctx context.Context, urls []string) (client, error) {
 // dialContents opens the file only for reading if that is all that the user may do.
 func (d mimeiDriver) dialContents(ctx context.Context, at target) (client, error) {
 	opened, err := d.dial(ctx, at)
-	if err == nil || d.kind != "fs" {
+	if !errors.Is(err, mimei.ErrRight) || d.kind != "fs" {
 		return opened, err
 	}
 	c, sid, err := loginMiMei(at)

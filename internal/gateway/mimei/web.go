@@ -223,6 +223,9 @@ type socket struct {
 	wg    sync.WaitGroup
 }
 
+// socketKey finds the *socket of a call in its context.
+type socketKey struct{}
+
 // accept makes a WebSocket of a request. Pages of other origins are refused. It
 // counts as a call until serve returns.
 func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error) {
@@ -246,7 +249,7 @@ func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error
 // serve reads messages and has each answered in a kind, with 0 in its own, until the client
 // or the service ends.
 func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.Context, kind int, msg []byte) [][]byte) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, socketKey{}, c))
 	defer c.s.calls.Done()
 	c.wg.Go(func() { c.ping(ctx) })
 	defer func() {
@@ -379,6 +382,12 @@ func (c *socket) send(kind int, parts [][]byte, charge *charge) {
 // abort ends the connection of a client that stalls while others wait for its memory.
 func (c *socket) abort() { _ = c.conn.Close() }
 
+// end tells the client why its connection ends, and closes it.
+func (c *socket) end(code int, why string) {
+	_ = c.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, why), time.Now().Add(time.Second))
+	_ = c.conn.Close()
+}
+
 // ping asks whether the client is there, and ends the connection with the service.
 func (c *socket) ping(ctx context.Context) {
 	t := time.NewTicker(silence / 2)
@@ -388,8 +397,7 @@ func (c *socket) ping(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-c.s.quit:
-			_ = c.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseGoingAway, "the server is stopping"), time.Now().Add(time.Second))
-			_ = c.conn.Close()
+			c.end(websocket.CloseGoingAway, "the server is stopping")
 			return
 		case <-t.C:
 			_ = c.conn.WriteControl(websocket.PingMessage, nil, time.Now().Add(10*time.Second))

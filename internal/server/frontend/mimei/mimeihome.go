@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
@@ -43,11 +44,12 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if d.local || from == "unix" {
 		here = d.unix
 	}
-	if from != "" || d.service.Home() {
+	if from != "" {
+		_ = d.service.TakeSessions(r.Context()) // A request is passed on only once, so its calls report a failure.
 		here.ServeHTTP(w, r)
 		return
 	}
-	n, err := d.home(r.Context())
+	n, err := d.elect(r.Context())
 	if err != nil {
 		http.Error(w, "find the server with the sessions of MiMei: "+err.Error(), http.StatusServiceUnavailable)
 		return
@@ -57,6 +59,21 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	d.pass(w, r, n)
+}
+
+// elect returns the other server that has the sessions, or nil after this one has taken them. That is settled before a
+// request is served, because a WebSocket cannot be passed on later.
+func (d *mimeiDoor) elect(ctx context.Context) (n *route.Remote, err error) {
+	if d.service.Home() {
+		return nil, nil
+	}
+	err = await.Primary(ctx, true, func() (_ await.Outcome, err error) {
+		if n, err = d.home(ctx); n != nil || err != nil {
+			return await.Done, err
+		}
+		return await.NotSent, d.service.TakeSessions(ctx)
+	})
+	return n, err
 }
 
 // home returns the other server that has the sessions, nil if there is none.
