@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -55,6 +56,31 @@ func (c *Catalog) Campaign(ctx context.Context, s *Session, name string) (*Leade
 			return nil, fmt.Errorf("campaign for %q: %w", name, ctx.Err())
 		}
 	}
+}
+
+// Elect returns the process that holds an office, and stands for it if it is vacant. It returns zero if ctx ends first.
+func (c *Catalog) Elect(ctx context.Context, s *Session, name string) atoll.UUID {
+	if holder := c.State().Leaders[name]; !holder.IsZero() {
+		return holder
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() { // Campaign itself would wait for the winner to resign.
+		defer cancel()
+		for changed := c.Changed(); c.State().Leaders[name].IsZero() && ctx.Err() == nil; changed = c.Changed() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	})
+	_, err := c.Campaign(ctx, s, name)
+	cancel()
+	watch.Wait()
+	if err == nil {
+		return s.ID()
+	}
+	return c.State().Leaders[name]
 }
 
 // heldByAnother reports whether the store names another session as the leader. It only reads, whereas every etcd member

@@ -51,6 +51,8 @@ type Options struct {
 	// AnyLocked reports whether Backend.Lock has locked a medium that is open here. If no
 	// server has the sessions then, this one takes them to recover the import. It may be nil.
 	AnyLocked func() bool
+	// OtherHome reports whether another server is known to have the sessions. It may be nil.
+	OtherHome func(context.Context) bool
 	// Hold is auth.Service.Hold. If it is nil, no session ends with its user's access.
 	Hold func(right auth.Right, end func()) (release func())
 	// Clock says when unused files may be deleted. Nil stands for the machine's.
@@ -62,6 +64,7 @@ type Options struct {
 type Service struct {
 	backend   Backend
 	hold      func(auth.Right, func()) func()
+	otherHome func(context.Context) bool
 	events    Events
 	idle      time.Duration
 	clock     *clock.Clock
@@ -116,7 +119,7 @@ func Open(o Options) *Service {
 	s.maxOpen = cmp.Or(o.MaxOpen, math.MaxInt)
 	s.clock = clock.OrMachine(o.Clock)
 	s.seal = newSeal()
-	s.events = o.Events
+	s.events, s.otherHome = o.Events, o.OtherHome
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}

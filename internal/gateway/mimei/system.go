@@ -10,13 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"strings"
 	"time"
 
-	"github.com/gorilla/websocket"
-
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/internal/medium/db"
@@ -83,8 +81,6 @@ func (r *record) kind() Kind {
 	return KindFS
 }
 
-var errTakenOver = &mimei.Error{Code: mimei.ErrUnavailable, Text: "another server has just taken over the sessions; call again"}
-
 // openSystem opens the system database, or makes it.
 func (s *Service) openSystem(ctx context.Context) (*Visit, error) {
 	v, err := s.backend.Visit(ctx, KindDB, SystemName, 0) // nowhere else: who has it has the sessions
@@ -95,10 +91,7 @@ func (s *Service) openSystem(ctx context.Context) (*Visit, error) {
 		}
 	}
 	if there := (*Elsewhere)(nil); errors.As(err, &there) {
-		if c, ok := ctx.Value(socketKey{}).(*socket); ok { // Only a new connection can reach the other server.
-			c.end(websocket.CloseTryAgainLater, errTakenOver.Text)
-		}
-		return nil, errTakenOver
+		return nil, fail(mimei.ErrUnavailable, "another server has just taken over the sessions; call again")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the database of MiMei: %w", err)
@@ -115,19 +108,14 @@ func (s *Service) Home() bool {
 	return v != nil && err == nil
 }
 
-// TakeSessions tries to make this server the one with the sessions, and fails if another has them. Any other failure
-// is left to the calls, which report it in their protocol.
-func (s *Service) TakeSessions(ctx context.Context) error {
-	if s.enter() != nil {
-		return nil
+// displaced reports whether another server has the sessions. If so, it ends those that are left here, because their
+// clients can no longer close their handles.
+func (s *Service) displaced(ctx context.Context) bool {
+	if s.otherHome == nil || s.Home() || !s.otherHome(ctx) {
+		return false
 	}
-	defer s.calls.Done()
-	ctx, cancel := context.WithTimeout(ctx, await.Timeout)
-	defer cancel()
-	if _, err := s.system.take(ctx); errors.Is(err, errTakenOver) {
-		return err
-	}
-	return nil
+	s.expire(ctx, time.Unix(0, math.MaxInt64))
+	return true
 }
 
 // book runs fn on the system database, to read.

@@ -223,9 +223,6 @@ type socket struct {
 	wg    sync.WaitGroup
 }
 
-// socketKey finds the *socket of a call in its context.
-type socketKey struct{}
-
 // accept makes a WebSocket of a request. Pages of other origins are refused. It
 // counts as a call until serve returns.
 func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error) {
@@ -249,7 +246,7 @@ func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error
 // serve reads messages and has each answered in a kind, with 0 in its own, until the client
 // or the service ends.
 func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.Context, kind int, msg []byte) [][]byte) {
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, socketKey{}, c))
+	ctx, cancel := context.WithCancel(ctx)
 	defer c.s.calls.Done()
 	c.wg.Go(func() { c.ping(ctx) })
 	defer func() {
@@ -276,6 +273,10 @@ func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.
 			defer func() { <-c.slots }()
 			defer charge.release()
 			defer c.s.survive(c.conn)
+			if c.s.displaced(ctx) { // Only a new connection can reach the other server.
+				c.end(websocket.CloseTryAgainLater, "another server has taken over the sessions; connect again")
+				return
+			}
 			var l loan
 			defer func() { l.buf.Release() }()
 			if out := handle(context.WithValue(withCharge(ctx, charge), loanKey{}, &l), kind, msg); out != nil {

@@ -32,8 +32,13 @@ func (rt *Router) OwnerOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 	if p == nil {
 		return nil, err
 	}
-	c, err := rt.Client(*p)
-	return &Remote{Client: c, Process: *p, router: rt}, err
+	return rt.RemoteOf(*p)
+}
+
+// RemoteOf returns another server as one to forward to.
+func (rt *Router) RemoteOf(p catalog.Process) (*Remote, error) {
+	c, err := rt.Client(p)
+	return &Remote{Client: c, Process: p, router: rt}, err
 }
 
 // WithPrimary runs call with the result of Owner. A server refuses a call that arrives during a handover

@@ -113,6 +113,5 @@ func (rt *Router) PlaceOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 	if better == nil {
 		return nil, nil
 	}
-	client, err := rt.Client(*better)
-	return &Remote{Client: client, Process: *better, router: rt}, err
+	return rt.RemoteOf(*better)
 }

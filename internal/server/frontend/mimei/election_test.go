@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
+	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/mimei"
@@ -25,13 +27,39 @@ func TestMiMeiConnectionsBeforeFirstLogin(t *testing.T) {
 	if _, err := far.SessionInfo(guest.Sid); err != nil {
 		t.Errorf("a guest's session at the other server: %v", err)
 	}
+	if _, err := first.Env().Catalog.MediumByName(t.Context(), gateway.SystemName); !errors.Is(err, atoll.ErrNotExist) {
+		t.Errorf("a guest's login has made MiMei's database, which would be in the way of a restore: %v", err)
+	}
 	sid := loginMiMei(t, far)
 	if _, err := near.MMCreate(sid, "", "", "x", mimei.Database, 0); err != nil {
 		t.Errorf("a user's session at the other server: %v", err)
 	}
 }
 
-// A connection does not stay at a server that has lost the sessions.
+// The same holds after the server that had them has lost its lease.
+func TestMiMeiConnectionsAfterFailover(t *testing.T) {
+	first := servertest.New(t)
+	second, home := servertest.Join(t, first), servertest.Join(t, first)
+	defer mustStop(t, first)
+	defer mustStop(t, second)
+	defer func() { _ = home.Stop() }() // It may report the database that it has lost.
+	loginMiMei(t, clienttest.DialMiMei(t, home))
+	id := home.Env().Session().ID()
+	clienttest.NoError(t, first.Env().Catalog.EndSession(t.Context(), id)) // A server that stops would name a successor.
+	for _, s := range []*server.Server{first, second} {
+		clienttest.Eventually(t, "the lease is gone", func() bool {
+			_, alive := s.Env().Catalog.State().Processes[id]
+			return !alive
+		})
+	}
+	near, far := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
+	clienttest.Succeeds(t)(near.Login())
+	if _, err := near.MMCreate(loginMiMei(t, far), "", "", "x", mimei.Database, 0); err != nil {
+		t.Errorf("a user's session at the other server: %v", err)
+	}
+}
+
+// A server that has lost the sessions keeps neither connections nor handles.
 func TestMiMeiConnectionFollowsSessions(t *testing.T) {
 	first := servertest.New(t)
 	second := servertest.Join(t, first)
@@ -43,11 +71,16 @@ func TestMiMeiConnectionFollowsSessions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	clienttest.Succeeds(t)(c.MMOpen(sid, mid, ""))
 	clienttest.Succeeds(t)(first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: gateway.SystemName, To: second.APIAddr(), Force: true}))
+	sid = loginMiMei(t, clienttest.DialMiMei(t, second))
 	if _, err := c.MMOpen(sid, mid, ""); !errors.Is(err, mimei.ErrUnavailable) {
 		t.Fatalf("the first call after the move: %v, want ErrUnavailable", err)
 	}
-	if _, err := c.MMOpen(loginMiMei(t, c), mid, ""); err != nil {
-		t.Errorf("after a new login: %v", err)
+	if _, err := first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "mimei/" + mid, To: second.APIAddr()}); err != nil {
+		t.Errorf("the old handle keeps its medium in use: %v", err)
+	}
+	if _, err := c.MMOpen(sid, mid, ""); err != nil {
+		t.Errorf("the second call after the move: %v", err)
 	}
 }

@@ -69,6 +69,10 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
 	}
 	o.Clock, o.Hold, o.Events = env.Catalog.Clock(), env.Auth.Hold, events{env.Events}
+	o.OtherHome = func(ctx context.Context) bool {
+		n, _, err := systemPrimary(ctx, env)
+		return n != nil && err == nil
+	}
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}
@@ -80,7 +84,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		return nil
 	}
 	for _, path := range mimei.Paths() {
-		door := mimeiDoor{router: env.Router, cat: env.Catalog, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
+		door := mimeiDoor{env: env, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
 		own := door
 		own.local = true
 		env.Route(api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true, Origins: f.cfg.Origins, Shown: mimei.Shown(path)})

@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/pki"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/primary/route"
+	"github.com/atollstore/atoll/internal/server/frontend"
 )
 
 // Sessions and handles of MiMei live in one server of the cluster: the one that has
@@ -23,10 +23,16 @@ import (
 // server's own socket. It counts from members only.
 const headerMiMei = "Atoll-Mimei"
 
+const (
+	// election names the election of the server that takes the sessions while none has them.
+	election = "mimei"
+	// electTimeout bounds it. Without a winner, as in a full catalog, the server that is asked tries to take them.
+	electTimeout = 5 * time.Second
+)
+
 // mimeiDoor is a door that leads to the server with the sessions.
 type mimeiDoor struct {
-	cat     *catalog.Catalog
-	router  *route.Router
+	env     *frontend.Env
 	service *mimei.Service
 	tcp     http.Handler
 	unix    http.Handler
@@ -44,12 +50,11 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if d.local || from == "unix" {
 		here = d.unix
 	}
-	if from != "" {
-		_ = d.service.TakeSessions(r.Context()) // A request is passed on only once, so its calls report a failure.
+	if from != "" || d.service.Home() {
 		here.ServeHTTP(w, r)
 		return
 	}
-	n, err := d.elect(r.Context())
+	n, err := d.home(r.Context())
 	if err != nil {
 		http.Error(w, "find the server with the sessions of MiMei: "+err.Error(), http.StatusServiceUnavailable)
 		return
@@ -61,31 +66,39 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d.pass(w, r, n)
 }
 
-// elect returns the other server that has the sessions, or nil after this one has taken them. That is settled before a
-// request is served, because a WebSocket cannot be passed on later.
-func (d *mimeiDoor) elect(ctx context.Context) (n *route.Remote, err error) {
-	if d.service.Home() {
+// home returns the other server that has the sessions or is to take them, and nil if that is this one. A WebSocket cannot
+// be passed on later, so all servers must agree before a call opens the database.
+func (d *mimeiDoor) home(ctx context.Context) (*route.Remote, error) {
+	n, vacant, err := systemPrimary(ctx, d.env)
+	if !vacant || err != nil {
+		return n, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, electTimeout)
+	defer cancel()
+	winner := d.env.Catalog.Elect(ctx, d.env.Session(), election)
+	st := d.env.Catalog.State()
+	p, alive := st.Processes[winner]
+	if !alive || winner == d.env.Session().ID() || st.Links().Outranked(winner) { // An outranked server would not open it.
 		return nil, nil
 	}
-	err = await.Primary(ctx, true, func() (_ await.Outcome, err error) {
-		if n, err = d.home(ctx); n != nil || err != nil {
-			return await.Done, err
-		}
-		return await.NotSent, d.service.TakeSessions(ctx)
-	})
-	return n, err
+	return d.env.Router.RemoteOf(p)
 }
 
-// home returns the other server that has the sessions, nil if there is none.
-func (d *mimeiDoor) home(ctx context.Context) (*route.Remote, error) {
-	rec, err := d.cat.MediumByName(ctx, mimei.SystemName)
+// systemPrimary returns the other server that has MiMei's database open or would open it. vacant says that neither
+// such a server nor this one is known for it.
+func systemPrimary(ctx context.Context, env *frontend.Env) (n *route.Remote, vacant bool, err error) {
+	rec, err := env.Catalog.MediumByName(ctx, mimei.SystemName)
 	if errors.Is(err, atoll.ErrNotExist) {
-		return nil, nil
+		return nil, true, nil
 	}
-	if err != nil {
-		return nil, err
+	if err == nil {
+		n, err = env.Router.PlaceOf(ctx, rec.ID)
 	}
-	return d.router.PlaceOf(ctx, rec.ID)
+	if n != nil || err != nil {
+		return n, false, err
+	}
+	head, err := env.Catalog.Head(ctx, rec.ID)
+	return nil, head.Process != env.Session().ID(), err
 }
 
 // pass has another server answer. WebSockets stay open through it.

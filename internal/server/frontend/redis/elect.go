@@ -63,7 +63,7 @@ func (t *topology) serve(ctx context.Context, user string, names []string) ([]re
 			vacant = true
 			slots <- struct{}{}
 			campaigns.Go(func() {
-				if winner := t.campaign(electing, election); !winner.IsZero() {
+				if winner := t.front.env.Catalog.Elect(electing, t.front.env.Session(), election); !winner.IsZero() {
 					ports[i].Elected = winner.String()
 					decided.Store(true)
 				}
@@ -99,29 +99,6 @@ func (t *topology) cutOff() bool {
 		}
 	}
 	return false
-}
-
-// campaign returns the winner of an election, or zero if ctx ends first.
-func (t *topology) campaign(ctx context.Context, election string) atoll.UUID {
-	cat, session := t.front.env.Catalog, t.front.env.Session()
-	ctx, cancel := context.WithCancel(ctx)
-	var watch sync.WaitGroup
-	watch.Go(func() { // Campaign itself would wait for the winner to resign.
-		defer cancel()
-		for changed := cat.Changed(); cat.State().Leaders[election].IsZero() && ctx.Err() == nil; changed = cat.Changed() {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-			}
-		}
-	})
-	_, err := cat.Campaign(ctx, session, election)
-	cancel()
-	watch.Wait()
-	if err == nil {
-		return session.ID()
-	}
-	return cat.State().Leaders[election]
 }
 
 // resignUnserved gives up the names that have lost their ports, so that the elections of removed databases do not pile up.
