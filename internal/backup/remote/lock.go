@@ -165,7 +165,7 @@ func (l *locker) lockFamily(ctx context.Context, refs []ref) error {
 
 // choose returns the selected copies among refs and their origins, in order.
 func (l *locker) choose(ctx context.Context, refs []ref) (chosen []*lockedCopy, _ error) {
-	stored, err := l.readCopies(ctx, refs)
+	stored, err := l.readCopiesDespite(ctx, refs, isUnusable)
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func (l *locker) findReached(ctx context.Context, c *lockedCopy) error {
 			c.salvaged = true
 		case err == nil:
 			c.reached = &n
-		case !isUnusableNote(err):
+		case !isUnusable(err):
 			return err
 		}
 	}

@@ -90,9 +90,9 @@ func (l *locker) discardNotes(ctx context.Context, notes ...lockNote) {
 	}
 }
 
-// isUnusableNote reports whether reading a note has failed because of the note. Anybody who can write to the store can
-// add such a note, so it must not stop the locking.
-func isUnusableNote(err error) bool {
+// isUnusable reports whether reading a note or a reference has failed because of that object. Anybody who can write to
+// the store can add such an object, so it must not stop the locking.
+func isUnusable(err error) bool {
 	return isDamage(err) || errors.Is(err, atoll.ErrVersion) || errors.Is(err, objstore.ErrArchived)
 }
 
@@ -118,7 +118,7 @@ func (l *locker) findDeleted(ctx context.Context, refs []ref) error {
 			if _, err := l.get(ctx, kindMarker, n.name(), 0); err == nil {
 				l.result.Deleted = append(l.result.Deleted, id.String())
 				break
-			} else if !isUnusableNote(err) {
+			} else if !isUnusable(err) {
 				return err
 			}
 		}

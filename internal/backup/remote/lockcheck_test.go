@@ -126,6 +126,13 @@ func junkOfLaterFormat(t *testing.T, s *lockingStore) {
 		t.Errorf("the view has the intact copies %+v", intact)
 	}
 	check(t, restores(past, c.ID, v))
+
+	// Neither a reference nor a note of that kind keeps the locks from being extended.
+	locked, err := s.lockFor(2)
+	if err != nil && !errors.Is(err, atoll.ErrCorrupt) || !s.result.Finished {
+		t.Errorf("beside such a reference: %+v, %v", s.result, err)
+	}
+	wantNames(t, "beside such a reference", locked, slices.DeleteFunc(s.data(), func(name string) bool { return name == other.name(stageCopy) }))
 }
 
 func lockingPastDamage(t *testing.T, s *lockingStore) {

@@ -125,11 +125,16 @@ func (r *Remote) listCopies(ctx context.Context, prefix string) ([]ref, error) {
 
 // readCopies reads references, and leaves out those that are gone.
 func (r *Remote) readCopies(ctx context.Context, refs []ref) ([]storedCopy, error) {
+	return r.readCopiesDespite(ctx, refs, isDamage)
+}
+
+// readCopiesDespite is readCopies, and returns a reference without its record after an error that is tolerated.
+func (r *Remote) readCopiesDespite(ctx context.Context, refs []ref, tolerated func(error) bool) ([]storedCopy, error) {
 	copies := make([]storedCopy, len(refs))
 	err := inParallel(ctx, smallRequests, len(refs), func(ctx context.Context, _ *struct{}, i int) error {
 		rec, err := r.getRecord(ctx, refs[i].Name)
 		copies[i] = (storedCopy{refs[i].id, rec, err})
-		if isDamage(err) {
+		if tolerated(err) {
 			return nil
 		}
 		return err
