@@ -162,6 +162,29 @@ func TestGrantRefusals(t *testing.T) {
 	})
 }
 
+// An attachment prefers any socket that it finds in a list, and a socket trusts every client. So a grantee learns of
+// one only from a primary that has no other address.
+func TestGranteeGetsSocketLast(t *testing.T) {
+	for _, address := range []string{"none", "127.0.0.1:0"} {
+		s, ctx := start(t, testConfig(t, testDir(t), "--nbd", address), Options{}), t.Context()
+		clienttest.CreateUsers(t, s)
+		x := team{t, s, loginAt(t, s, "alice", "a"), loginAt(t, s, "bob", "b")}
+		x.grant("hers/disk", "write")
+		one, err := x.bob.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "hers/disk"})
+		noError(t, err)
+		if strings.Contains(fmt.Sprint(one.Urls), "nbd+unix:") != (address == "none") {
+			t.Errorf("with --nbd %s, a grantee gets %q", address, one.Urls)
+		}
+		all, err := x.bob.Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{})
+		noError(t, err)
+		i := slices.IndexFunc(all.Volumes, func(v *atollv1.Volume) bool { return v.Name == "hers/disk" })
+		if i < 0 || strings.Contains(fmt.Sprint(all.Volumes[i].Urls), "nbd+unix:") {
+			t.Errorf("with --nbd %s, a grantee lists %v", address, all.Volumes)
+		}
+		mustStop(t, s)
+	}
+}
+
 func TestConnectionsFollowGrants(t *testing.T) {
 	withTeam(t, func(t *testing.T, x team) {
 		ctx := t.Context()

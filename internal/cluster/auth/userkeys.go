@@ -20,7 +20,7 @@ import (
 // and gets the server's socket, whose clients may do everything, only if there is no other address.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
 	owns := FromCaller(who).May(Manage, v.Owner)
-	if !owns {
+	if !owns && slices.ContainsFunc(v.Urls, func(address string) bool { return !isSocket(address) }) {
 		RemoveSockets(v)
 	}
 	for i, address := range v.Urls {
@@ -100,14 +100,10 @@ func RemoveKeys(v *atollv1.Volume) {
 	}
 }
 
-// RemoveSockets takes those of a volume's addresses away at which the server trusts every client, unless it has no
-// others. A grantee who may open the socket of such a server can then still use the volume.
-func RemoveSockets(v *atollv1.Volume) {
-	others := slices.DeleteFunc(slices.Clone(v.Urls), func(address string) bool { return strings.HasPrefix(address, "nbd+unix:") })
-	if len(others) > 0 {
-		v.Urls = others
-	}
-}
+// RemoveSockets takes those of a volume's addresses away at which the server trusts every client.
+func RemoveSockets(v *atollv1.Volume) { v.Urls = slices.DeleteFunc(v.Urls, isSocket) }
+
+func isSocket(address string) bool { return strings.HasPrefix(address, "nbd+unix:") }
 
 // PreferKeys puts a volume's address with a key first. A connection to the socket would not end with the caller's access.
 func PreferKeys(v *atollv1.Volume) {
