@@ -28,6 +28,7 @@ func TestCommandsRespectLocks(t *testing.T) {
 	}
 	s.atoll("protect", "disk@gold", "--until", "2y") // Without a terminal, nobody is asked.
 	s.atoll("schedule", "disk", "yearly=1")
+	eventually(t, "the schedule has made its version", func() bool { return s.versionNumbers("disk") == "1 2" })
 	for command, want := range map[string]string{
 		"versions disk": "locked until", "info disk": "locked", "du disk": "LOCKED", "du disk -o json": "lockedUntil", "status": "in 1 medium",
 		"schedule disk --lock 1d": "yearly=1; locks for 1d", "clone disk rescue --at now": "clone of disk@",

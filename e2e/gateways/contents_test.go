@@ -45,6 +45,9 @@ func (curveDriver) dialContents(ctx context.Context, at target) (client, error) 
 	if err != nil {
 		return nil, err
 	}
+	if len(reply.URLs) == 0 {
+		return nil, fmt.Errorf("open: %s", body)
+	}
 	return dialByKey(ctx, reply.URLs)
 }
 

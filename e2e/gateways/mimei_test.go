@@ -100,6 +100,11 @@ func (mimeiDriver) operations(t *testing.T, at target) (all []operation) {
 	add := func(name string, public bool, args []any) {
 		all = append(all, operation{fmt.Sprintf("%s%v", name, args), public, func(context.Context) (string, error) {
 			result, err := c.Call(name, args...)
+			if errors.Is(err, mimei.ErrSession) { // A lost session would make every call look refused.
+				if _, lost := c.SessionInfo(sid); lost != nil {
+					return "", fmt.Errorf("the session is lost: %v", lost)
+				}
+			}
 			// A medium appears not to exist to users who may not see it.
 			for _, refusal := range []error{mimei.ErrRight, mimei.ErrNotExist, mimei.ErrSession, mimei.ErrAuth} {
 				if errors.Is(err, refusal) {

@@ -29,7 +29,8 @@ func TestCompressedFileSystem(t *testing.T) {
 
 func testCompressedFileSystem(t *testing.T) {
 	c, ctx := newClassCluster(t, 3, 0, "--repair-after", "1h"), t.Context()
-	succeeds(t)(c.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fs", Kind: "fs", Compress: true, ColdAfter: durationpb.New(5 * time.Second)}))
+	coldAfter := durationpb.New(virtualtest.Limit(5*time.Second, 30*time.Second))
+	succeeds(t)(c.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fs", Kind: "fs", Compress: true, ColdAfter: coldAfter}))
 	var text []byte
 	for i := 0; len(text) < 6<<20; i++ {
 		text = fmt.Appendf(text, "line %d of a log that says much the same each time\n", i)

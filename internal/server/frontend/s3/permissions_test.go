@@ -72,7 +72,7 @@ func trialsOn(ctx context.Context, c *api.Client, name, spare string) []trial {
 			return errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: "replicas=1"}))
 		}},
 		{"SetSchedule", "", func() error {
-			return errorOf(c.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: "yearly=1"}))
+			return errorOf(c.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name})) // A schedule's snapshot would be in the way below.
 		}},
 		{"UpdateVersion", "", func() error {
 			return errorOf(c.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: kept, Memo: &memo}))
