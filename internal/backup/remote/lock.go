@@ -174,6 +174,9 @@ func (l *locker) choose(ctx context.Context, refs []ref) (chosen []*lockedCopy, 
 	for _, c := range slices.Backward(stored) { // A reference sorts after its origin.
 		if c.record == nil {
 			unreadable = append(unreadable, c.id)
+			if !isDamage(c.err) { // The reference may be genuine, and then its copy stays unlocked.
+				l.damage = cmp.Or(l.damage, fmt.Errorf("copy %v is not locked: %w", c.id, c.err))
+			}
 		} else if !c.hidden() && l.selects(c.describe(nil)) || origins[c.id.String()] {
 			chosen, origins[c.record.Origin] = append(chosen, &lockedCopy{storedCopy: c}), true
 		}

@@ -127,9 +127,9 @@ func junkOfLaterFormat(t *testing.T, s *lockingStore) {
 	}
 	check(t, restores(past, c.ID, v))
 
-	// Neither a reference nor a note of that kind keeps the locks from being extended.
+	// Neither a reference nor a note of that kind keeps the locks from being extended. The reference is reported.
 	locked, err := s.lockFor(2)
-	if err != nil && !errors.Is(err, atoll.ErrCorrupt) || !s.result.Finished {
+	if !errors.Is(err, atoll.ErrVersion) || !s.result.Finished {
 		t.Errorf("beside such a reference: %+v, %v", s.result, err)
 	}
 	wantNames(t, "beside such a reference", locked, slices.DeleteFunc(s.data(), func(name string) bool { return name == other.name(stageCopy) }))
