@@ -3,11 +3,13 @@ package mimei_test
 import (
 	"errors"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
-	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/mimei"
@@ -36,26 +38,36 @@ func TestMiMeiConnectionsBeforeFirstLogin(t *testing.T) {
 	}
 }
 
-// The same holds after the server that had them has lost its lease.
+// The same holds after the server that had them has ended without a successor.
 func TestMiMeiConnectionsAfterFailover(t *testing.T) {
-	first := servertest.New(t)
-	second, home := servertest.Join(t, first), servertest.Join(t, first)
+	store := servertest.New(t, "--roles", "controller,node")
+	defer mustStop(t, store)
+	home := servertest.Join(t, store)
+	loginMiMei(t, clienttest.DialMiMei(t, home))
+	mustStop(t, home)
+	first, second := servertest.Join(t, store), servertest.Join(t, store)
 	defer mustStop(t, first)
 	defer mustStop(t, second)
-	defer func() { _ = home.Stop() }() // It may report the database that it has lost.
-	loginMiMei(t, clienttest.DialMiMei(t, home))
-	id := home.Env().Session().ID()
-	clienttest.NoError(t, first.Env().Catalog.EndSession(t.Context(), id)) // A server that stops would name a successor.
-	for _, s := range []*server.Server{first, second} {
-		clienttest.Eventually(t, "the lease is gone", func() bool {
-			_, alive := s.Env().Catalog.State().Processes[id]
-			return !alive
-		})
-	}
 	near, far := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
 	clienttest.Succeeds(t)(near.Login())
 	if _, err := near.MMCreate(loginMiMei(t, far), "", "", "x", mimei.Database, 0); err != nil {
 		t.Errorf("a user's session at the other server: %v", err)
+	}
+}
+
+// An elected server in maintenance does not get the sessions, because they would end with its restart.
+func TestMiMeiConnectionsAvoidMaintenance(t *testing.T) {
+	first := servertest.New(t)
+	second := servertest.Join(t, first, "--host", "second")
+	defer mustStop(t, first)
+	defer mustStop(t, second)
+	clienttest.Succeeds(t)(clienttest.DialMiMei(t, second).Login())
+	clienttest.Succeeds(t)(first.Control().StartMaintenance(t.Context(), &atollv1.StartMaintenanceRequest{Host: "second", Duration: durationpb.New(time.Hour), Force: true}))
+	cat := first.Env().Catalog
+	clienttest.Eventually(t, "the first server knows of it", func() bool { return cat.State().Maintenance.Has("second") })
+	loginMiMei(t, clienttest.DialMiMei(t, first))
+	if rec, err := cat.MediumByName(t.Context(), gateway.SystemName); err != nil || !clienttest.Has(first, rec.ID) {
+		t.Errorf("the first server does not have the sessions: %v", err)
 	}
 }
 

@@ -69,10 +69,8 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
 	}
 	o.Clock, o.Hold, o.Events = env.Catalog.Clock(), env.Auth.Hold, events{env.Events}
-	o.OtherHome = func(ctx context.Context) bool {
-		n, _, err := systemPrimary(ctx, env)
-		return n != nil && err == nil
-	}
+	locator := &locator{env: env}
+	o.OtherHome = locator.hasOtherHome
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}
@@ -84,7 +82,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		return nil
 	}
 	for _, path := range mimei.Paths() {
-		door := mimeiDoor{env: env, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
+		door := mimeiDoor{locator: locator, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
 		own := door
 		own.local = true
 		env.Route(api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true, Origins: f.cfg.Origins, Shown: mimei.Shown(path)})

@@ -1,17 +1,12 @@
 package mimei
 
 import (
-	"context"
-	"errors"
 	"net/http"
-	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/primary/route"
-	"github.com/atollstore/atoll/internal/server/frontend"
 )
 
 // Sessions and handles of MiMei live in one server of the cluster: the one that has
@@ -23,16 +18,9 @@ import (
 // server's own socket. It counts from members only.
 const headerMiMei = "Atoll-Mimei"
 
-const (
-	// election names the election of the server that takes the sessions while none has them.
-	election = "mimei"
-	// electTimeout bounds it. Without a winner, as in a full catalog, the server that is asked tries to take them.
-	electTimeout = 5 * time.Second
-)
-
 // mimeiDoor is a door that leads to the server with the sessions.
 type mimeiDoor struct {
-	env     *frontend.Env
+	locator *locator
 	service *mimei.Service
 	tcp     http.Handler
 	unix    http.Handler
@@ -54,7 +42,7 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		here.ServeHTTP(w, r)
 		return
 	}
-	n, err := d.home(r.Context())
+	n, err := d.locator.home(r.Context())
 	if err != nil {
 		http.Error(w, "find the server with the sessions of MiMei: "+err.Error(), http.StatusServiceUnavailable)
 		return
@@ -64,41 +52,6 @@ func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	d.pass(w, r, n)
-}
-
-// home returns the other server that has the sessions or is to take them, and nil if that is this one. A WebSocket cannot
-// be passed on later, so all servers must agree before a call opens the database.
-func (d *mimeiDoor) home(ctx context.Context) (*route.Remote, error) {
-	n, vacant, err := systemPrimary(ctx, d.env)
-	if !vacant || err != nil {
-		return n, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, electTimeout)
-	defer cancel()
-	winner := d.env.Catalog.Elect(ctx, d.env.Session(), election)
-	st := d.env.Catalog.State()
-	p, alive := st.Processes[winner]
-	if !alive || winner == d.env.Session().ID() || st.Links().Outranked(winner) { // An outranked server would not open it.
-		return nil, nil
-	}
-	return d.env.Router.RemoteOf(p)
-}
-
-// systemPrimary returns the other server that has MiMei's database open or would open it. vacant says that neither
-// such a server nor this one is known for it.
-func systemPrimary(ctx context.Context, env *frontend.Env) (n *route.Remote, vacant bool, err error) {
-	rec, err := env.Catalog.MediumByName(ctx, mimei.SystemName)
-	if errors.Is(err, atoll.ErrNotExist) {
-		return nil, true, nil
-	}
-	if err == nil {
-		n, err = env.Router.PlaceOf(ctx, rec.ID)
-	}
-	if n != nil || err != nil {
-		return n, false, err
-	}
-	head, err := env.Catalog.Head(ctx, rec.ID)
-	return nil, head.Process != env.Session().ID(), err
 }
 
 // pass has another server answer. WebSockets stay open through it.
