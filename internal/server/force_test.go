@@ -63,7 +63,12 @@ func testRecoverVolume(t *testing.T) {
 	if !doctor() {
 		t.Error("doctor does not name the volume")
 	}
-	if _, err := b.RecoverVolume(ctx, &atollv1.RecoverVolumeRequest{Name: "disk1"}); err != nil {
+	// A client's open, which is not forced, is still waiting for the lost node when the operator's begins.
+	tried := make(chan error, 1)
+	go func() { tried <- try() }()
+	time.Sleep(10 * time.Millisecond)
+	_, err = b.RecoverVolume(ctx, &atollv1.RecoverVolumeRequest{Name: "disk1"})
+	if <-tried; err != nil {
 		t.Fatal(err)
 	}
 	if dev = open(t, s, "disk1"); at(t, dev, 4096) != 7 {

@@ -38,6 +38,7 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 
 // acquireFor is Acquire for a client, or else for a visit.
 func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (*Handle, error) {
+	retried := false
 	for {
 		v.mu.Lock()
 		if v.mu.closed {
@@ -54,7 +55,8 @@ func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (
 				return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
 			}
 		}
-		if o == nil {
+		joined := o != nil
+		if !joined {
 			o = v.startLoading(rec)
 		}
 		o.refs, o.users, o.acquired = o.refs+1, o.users+1, o.acquired || client
@@ -67,6 +69,10 @@ func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (
 		}
 		if o.err != nil {
 			o.Release()
+			if joined && !retried && v.IsForced(rec.ID) { // That open may have begun before the operator forced it.
+				retried = true
+				continue
+			}
 			return nil, v.ExplainBusy(ctx, rec, naming.Named(fmt.Errorf("open volume %q: %w", rec.Name, o.err), rec))
 		}
 		o.awaitBriefHolder(ctx)
