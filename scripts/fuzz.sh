@@ -9,7 +9,8 @@ while IFS=: read -r file target; do
   [[ $target =~ ${FUZZ:-.} ]] || continue
   ran=$((ran + 1))
   echo "fuzz: $target in ${file%/*}"
-  $go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "${FUZZ_TIME:-20s}" "${file%/*}" </dev/null | tail -n 20 || failed=1
+  # By default, Go shrinks each new input for up to a minute, and searches for none meanwhile.
+  $go test -vet=off -run '^$' -fuzz "^$target\$" -fuzztime "${FUZZ_TIME:-20s}" -fuzzminimizetime 50x "${file%/*}" </dev/null | tail -n 20 || failed=1
 done < <(grep -rPo --include='*_test.go' '^func \KFuzz\w+' . | sort)
 [ $ran -gt 0 ] || { echo "fuzz: no target matches FUZZ=${FUZZ:-}" >&2; exit 1; }
 exit $failed
