@@ -29,7 +29,8 @@ type plan struct {
 	scrubs   bool // A scrub is due within that time.
 	flapping bool // Links flap during storms.
 
-	compresses bool
+	compresses   bool
+	redundancies []string // If set, media have only these.
 
 	settings []string // Every server has these flags.
 	models   []diskModel
@@ -150,6 +151,9 @@ func (w *world) hosts() int {
 
 // drawRedundancy returns one for which the cluster has enough failure domains.
 func (w *world) drawRedundancy() string {
+	if w.plan.redundancies != nil {
+		return pick(w, w.plan.redundancies...)
+	}
 	if w.scripted {
 		return fmt.Sprint("replicas=", scriptedServers)
 	}

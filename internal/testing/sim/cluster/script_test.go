@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// scriptVariable names one of scripts, which a run then follows.
+	// scriptVariable names one of scripts, which a run then follows, or a known bug, whose focus it follows.
 	scriptVariable  = "ATOLL_SIM_SCRIPT"
 	scriptedServers = 3
 )
@@ -18,6 +18,16 @@ const (
 var scripts = map[string]func(*world){
 	"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking, "locks": (*world).runLocks,
 	"compression": (*world).runCompression,
+}
+
+// findScript returns nil for a run that draws everything.
+func findScript(name string) func(*world) {
+	for _, bug := range knownBugs {
+		if bug.name == name {
+			return bug.focus.run
+		}
+	}
+	return scripts[name]
 }
 
 // runScript keeps a medium of each kind busy on three servers. One server loses power, and later all do.

@@ -90,7 +90,7 @@ func TestOneSeed(t *testing.T) {
 			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
 		}
 		go w.collectGarbage()
-		script := scripts[os.Getenv(scriptVariable)]
+		script := findScript(os.Getenv(scriptVariable))
 		w.scripted = script != nil
 		if w.scripted {
 			script(w)
