@@ -105,6 +105,9 @@ func (r *lockedRemote) outlastItsKey(meanwhile func()) {
 	if !strings.Contains(said, "locked disk@1 again") || !strings.Contains(fresh.atoll("versions", "disk"), "locked") {
 		r.t.Errorf("the restore has not locked the version:\n%s", said)
 	}
+	if strings.Contains(said, "retention may delete") {
+		r.t.Errorf("the restore warns that the past may change:\n%s", said)
+	}
 	fresh.mentions("not restored: the lock of drill@1", "remote", "restore", "rescue", "disk@1", "--as", "drill")
 	fresh.atoll("rm", "drill", "--now", "--yes")
 }

@@ -245,7 +245,10 @@ func (a *App) userRemove() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "user %s removed\n", args[0]) })
+				return a.Show(r, func() {
+					fmt.Fprintf(a.Out, "user %s removed\n", args[0])
+					a.Hint(`the user's media stay, and would belong to a new user of that name; "atoll chown" gives them away`)
+				})
 			})
 		},
 	}

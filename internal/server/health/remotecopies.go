@@ -34,7 +34,11 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 			if missedRun(r, now) {
 				severity, text = catalog.SeverityDegraded, text+"; it has missed a run"
 			}
-			add("copy-paused", severity, text, fmt.Sprintf("run %q, or remove the rule", "atoll remote rule resume "+r.Name))
+			fix := fmt.Sprintf("run %q, or remove the rule", "atoll remote rule resume "+r.Name)
+			if !st.Remotes[remote].AsOf.IsZero() {
+				fix = "remove the rule, and set it again for a remote without --as-of"
+			}
+			add("copy-paused", severity, text, fix)
 			out[len(out)-1].Object += "/" + r.Name
 		}
 		look := fmt.Sprintf("%q shows each medium's last copy and error", "atoll remote status "+remote)

@@ -109,3 +109,13 @@ func TestPausedRules(t *testing.T) {
 		}
 	}
 }
+
+// A remote that shows the past takes no copy, so its rules cannot be resumed.
+func TestPausedRuleOfThePast(t *testing.T) {
+	st := stateWithCopies()
+	st.Remotes["vault"] = catalog.Remote{Name: "vault", AsOf: copiedAt}
+	st.RemoteRules = map[string]catalog.RemoteRule{"all": {Name: "all", Remote: "vault", Keep: "daily=7", Paused: true}}
+	if got := copyProblems(st, copiedAt); len(got) != 1 || !strings.Contains(got[0].Fix, "without --as-of") {
+		t.Errorf("%+v", got)
+	}
+}

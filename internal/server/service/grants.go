@@ -28,7 +28,7 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 	}
 	u, err := b.cat.User(ctx, r.User)
 	if errors.Is(err, atoll.ErrNotExist) {
-		err = api.WithHint(err, `an administrator creates users with "atoll user add"`)
+		err = api.WithHint(err, `an administrator creates users with "atoll user add"; with single sign-on, the person signs in once instead`)
 	}
 	if err != nil {
 		return nil, err

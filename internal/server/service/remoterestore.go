@@ -85,7 +85,7 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	if err != nil {
 		return nil, err
 	}
-	if leaseErr != nil {
+	if leaseErr != nil && b.cat.State().Remotes[q.Remote].AsOf.IsZero() { // Retention cannot change what a store held in the past.
 		out.Notes = append(out.Notes, fmt.Sprintf("another cluster's retention may delete a copy during its restore: store a lease: %v", leaseErr))
 	}
 	out.Omitted, out.Notes = int32(len(plan.Missing)), append(plan.Notes, out.Notes...)

@@ -203,7 +203,7 @@ func (a *App) Work(ctx context.Context, fn func(ctx context.Context, c *api.Clie
 	case errors.Is(err, atoll.ErrUnreachable):
 		err = api.WithHint(err, `is the server running? Try "atoll doctor"`)
 	case errors.Is(err, atoll.ErrDenied) && c.Anonymous():
-		err = api.WithHint(err, `authenticate with --user, or with --token-file and root's token (the file "credential" in the server's data directory)`)
+		err = api.WithHint(err, `authenticate with "atoll login", with --user, or with --token-file and root's token (the file "credential" in the server's data directory)`)
 	case errors.Is(err, atoll.ErrDenied):
 		if saved, _ := a.savedLoginToUse(); saved.User != "" { // Dial has reported an error.
 			err = api.WithHint(err, fmt.Sprintf(`this is the saved login of %q; if it has ended, run "atoll login" again`, saved.User))

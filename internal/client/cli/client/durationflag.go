@@ -27,8 +27,13 @@ func (v *durationValue) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
-func (v *durationValue) String() string { return time.Duration(*v).String() }
+// String implements pflag.Value. Help prints every default except "0", which here means that the flag is unset.
+func (v *durationValue) String() string {
+	if *v == 0 {
+		return "0"
+	}
+	return time.Duration(*v).String()
+}
 
 // Type implements pflag.Value.
 func (*durationValue) Type() string { return "duration" }
