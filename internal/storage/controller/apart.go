@@ -44,6 +44,13 @@ func reachedByAll(st *catalog.State, n catalog.Node) bool {
 	return true
 }
 
+// reachesMember reports whether a node can copy from some member of a set. Adding one that cannot would gain no replica,
+// and a primary would answer each such move with a new copyset, as short as the last.
+func reachesMember(st *catalog.State, n catalog.Node, set catalog.Copyset) bool {
+	p := st.Processes[n.Process]
+	return slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return p.Reaches(st.Nodes[id].Addr) })
+}
+
 // misplaced returns the member of a set that is nearest to the others, and whether some
 // candidate would be farther from them.
 func (r *repairer) misplaced(set catalog.Copyset, candidate func(catalog.Node) bool) (old atoll.NodeID, is bool) {

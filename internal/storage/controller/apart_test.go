@@ -28,3 +28,20 @@ func TestReplicasMoveApartOnlyOverWorkingLinks(t *testing.T) {
 		t.Errorf("with the link restored: %+v", moves)
 	}
 }
+
+func TestShortSetGrowsOnlyByNodeThatReachesIt(t *testing.T) {
+	for _, c := range []struct {
+		unreachable []string
+		want        string
+	}{{nil, "1 0>3 short"}, {[]string{"h1"}, "1 0>3 short"}, {[]string{"h1", "h2"}, "stuck 1"}} {
+		st := cluster(3)
+		for id := range st.Nodes {
+			change(st, id, func(n *catalog.Node) { n.Addr, n.Process = n.Host, atoll.UUID{byte(id)} })
+		}
+		st.Processes = map[atoll.UUID]catalog.Process{{3}: {Unreachable: c.unreachable}}
+		set(st, 1, 1, 2)
+		if got := show(planRepair(st, noon, 0)); got != c.want {
+			t.Errorf("node 3 does not reach %v: got %q, want %q", c.unreachable, got, c.want)
+		}
+	}
+}

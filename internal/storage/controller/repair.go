@@ -342,7 +342,11 @@ func (r *repairer) start(w want) bool {
 	for _, m := range w.set.Moves {
 		stay = append(stay, m.New)
 	}
-	return r.startAmong(w, stay, r.candidates(w.set, stay))
+	nodes := r.candidates(w.set, stay)
+	if w.why == catalog.MoveShort {
+		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n catalog.Node) bool { return !reachesMember(r.st, n, w.set) })
+	}
+	return r.startAmong(w, stay, nodes)
 }
 
 // startAmong is start with the members that stay, and the nodes to choose from.
