@@ -37,7 +37,7 @@ func packUUID(medium string, kind byte, num uint64) string {
 // unpackUUID is the inverse of packUUID; ok is false for other UUIDs.
 func unpackUUID(uuid string, kind byte) (medium string, num uint64, ok bool) {
 	b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
-	if err != nil || len(b) != 16 || len(uuid) != 36 || b[6]>>4 != 8 || b[8]&0xc3 != 0x80|kind {
+	if err != nil || len(b) != 16 || !strings.EqualFold(uuid, dashed(hex.EncodeToString(b))) || b[6]>>4 != 8 || b[8]&0xc3 != 0x80|kind {
 		return "", 0, false
 	}
 	high := binary.BigEndian.Uint64(b)
