@@ -164,7 +164,7 @@ func (d *deployment) awaitSpares(ctx context.Context, each int, limit time.Durat
 			sum += n
 		}
 		if sum < float64(3*each) {
-			return fmt.Errorf("%.0f of %d segment files are prewritten", sum, 3*each)
+			return fmt.Errorf("%.0f of %d segment files are prewritten; a disk that is over 75 %% full gets none", sum, 3*each)
 		}
 		return nil
 	})
