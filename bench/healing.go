@@ -283,7 +283,7 @@ func (b *versionsBench) codingOnce(ctx context.Context) (err error) {
 			if coded = now; before == 0 {
 				before, first = coded, time.Now()
 			}
-			if coded-rated > size/16 {
+			if coded < size/10*9 {
 				rated, last = coded, time.Now()
 			}
 		}
@@ -292,7 +292,7 @@ func (b *versionsBench) codingOnce(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %d of %d bytes", err, coded, size)
 	}
-	if rated == before {
+	if rated <= before {
 		return errors.New("only one coded segment: the volume is too small to tell a rate")
 	}
 	rate := float64(rated-before) / last.Sub(first).Seconds()
