@@ -167,7 +167,7 @@ func withAdvice(rec catalog.Remote, err error) error {
 	case errors.Is(err, atoll.ErrNotExist) && !rec.AsOf.IsZero():
 		return api.WithHint(err, "check the address, and choose a time after the store was set up and before it was deleted")
 	case errors.Is(err, atoll.ErrNotExist):
-		return api.WithHint(err, "check the bucket and the prefix in the address; if a bucket with versioning was emptied, add it with --as-of")
+		return api.WithHint(err, "check the bucket and the prefix in the address; if a bucket with versioning was emptied, add the remote with --as-of")
 	case errors.Is(err, atoll.ErrUnreachable), errors.Is(err, atoll.ErrTimeout), errors.Is(err, atoll.ErrUnavailable):
 		return api.WithHint(err, "check the address, and that the servers can reach the store")
 	}

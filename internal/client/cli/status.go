@@ -225,7 +225,7 @@ func (a *App) repairText(r *atollv1.Repair) string {
 		parts = append(parts, text)
 	}
 	if r.Stuck > 0 {
-		parts = append(parts, "some replicas wait for a node that can take them: bring one back, or add one")
+		parts = append(parts, "some replicas wait for a node that can take them: bring one back, add one, or repair the network")
 	}
 	return strings.Join(parts, "; ")
 }

@@ -34,8 +34,8 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: The data of a lost node cannot be repaired, because no other node can hold it.
-          description: Add a node in another failure domain, or free space.
+          summary: Missing replicas cannot be repaired, because no node can take them.
+          description: Add a node in another failure domain, free space, or repair the links between the servers.
       - alert: AtollFull
         expr: min(atoll_cluster_capacity_usable_free_bytes / atoll_cluster_capacity_usable_total_bytes) < 0.1
         for: 10m
