@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -133,6 +134,29 @@ func (m *Medium) Roll(ctx context.Context, id catalog.Lane) error {
 		return m.note(w.Roll(ctx))
 	}
 	return nil
+}
+
+// sealWait bounds AwaitSeals.
+const sealWait = 2 * time.Second
+
+// AwaitSeals waits a short time for the catalog to record the seals of the segments that the lanes have left.
+// A checkpoint drops only segments whose seal is recorded, however dead the others are.
+func (m *Medium) AwaitSeals(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, sealWait)
+	defer cancel()
+	backoff := retry.NewBackoff(time.Millisecond, 50*time.Millisecond)
+	for _, id := range []catalog.Lane{catalog.Hot, catalog.Bulk} {
+		w := m.lanes[id].w.Load()
+		if w == nil {
+			continue
+		}
+		tail, _ := w.Tail()
+		for lowest(m.own.head(), id) < tail.Ordinal {
+			if backoff.Wait(ctx) != nil {
+				return
+			}
+		}
+	}
 }
 
 // Mark returns a position of the hot lane: everything acknowledged before the

@@ -272,6 +272,9 @@ func (v *Volume) closeClean(ctx context.Context) error {
 	if !needed && v.BelowMinimum() {
 		return nil // The log has everything.
 	}
+	if m, ok := v.store.(onMedium); ok {
+		m.AwaitSeals(ctx) // No later checkpoint drops what this one keeps.
+	}
 	err = v.checkpoint(ctx) // waits for writes in flight
 	if errors.Is(err, atoll.ErrNoSpace) && !needed {
 		return nil // the log has everything
