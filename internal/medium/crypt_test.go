@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -100,6 +101,7 @@ func TestResendEncryptsAgain(t *testing.T) {
 		want := k.putMany(t, 1, 1)
 		copies, err := o.Nodes.List(t.Context(), k.m.Info().ID)
 		must(t, err)
+		synctest.Wait() // The medium's first note must not be the append that meets the dead node.
 		c.Kill(copies[0].Node)
 		buf := host.Alloc(atoll.BlockSize)
 		defer buf.Release()
