@@ -83,7 +83,7 @@ next-shard:       ## advance .ci/shard; commit that with the first change after 
 
 nightly:          ## "test-all" on the disk, then "simulate", "simulate-bugs", "fuzz" and "vulncheck" (needs root)
 	@failed=; for target in test-all simulate simulate-bugs fuzz vulncheck; do \
-	  CI=true TEST_DISK=1 $(MAKE) --no-print-directory $$target || failed="$$failed $$target"; done; \
+	  CI=true TEST_DISK=1 $(MAKE) --no-print-directory SIM_TIME=$(SIM_TIME) $$target || failed="$$failed $$target"; done; \
 	[ -z "$$failed" ] || { echo "nightly: failed:$$failed" >&2; exit 1; }
 
 vulncheck:        ## govulncheck, if its database answers; GOVULNDB names another one
@@ -110,6 +110,8 @@ fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, d
 .PHONY: simulate simulate-bugs
 
 SIM_TIME ?= 10m
+# The search runs in every suite that sees this variable, so only "simulate" gets it.
+unexport SIM_TIME
 simulate:         ## whole servers in virtual time: new seeds for SIM_TIME, or ATOLL_SEED with its trace
 	SIM_TIME=$(SIM_TIME) $(GO) test -vet=off -count=1 -timeout 0 -v -run TestSearch ./internal/testing/sim/cluster
 
