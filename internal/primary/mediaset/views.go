@@ -82,20 +82,21 @@ func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*
 	return w, info, nil
 }
 
-// addView adds a new view with one user. If the set has that version already, it closes w and shares the other.
+// addView adds a new view with one user. If the set has a valid view of that version, it shares that and closes w.
+// The share comes first: while w closes, the other view's last user may leave.
 func (v *Set) addView(w *View) (*View, error) {
 	v.mu.Lock()
-	if other := v.mu.views[w.key]; other != nil || v.mu.closed {
+	if v.mu.closed {
 		v.mu.Unlock()
-		err := v.endView(w)
-		w = v.shareView(w.key)
-		if w == nil {
-			return nil, errors.Join(err, atoll.ErrClosed)
-		}
-		return w, nil
+		return nil, errors.Join(v.endView(w), atoll.ErrClosed)
+	}
+	if other := v.shareViewLocked(w.key); other != nil {
+		v.mu.Unlock()
+		_ = v.endView(w) // The session retries.
+		return other, nil
 	}
 	w.refs = 1
-	v.mu.views[w.key], v.mu.viewed[w] = w, true
+	v.mu.views[w.key], v.mu.viewed[w] = w, true // The last user of a replaced view closes it.
 	v.mu.Unlock()
 	return w, nil
 }
@@ -135,6 +136,10 @@ func (v *Set) newViewOf(ctx context.Context, key viewKey, view viewSource, open 
 func (v *Set) shareView(key viewKey) *View {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	return v.shareViewLocked(key)
+}
+
+func (v *Set) shareViewLocked(key viewKey) *View {
 	w := v.mu.views[key]
 	if w == nil || !w.view.Valid() {
 		return nil
