@@ -82,8 +82,8 @@ func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*
 	return w, info, nil
 }
 
-// addView adds a new view with one user. If the set has a valid view of that version, it shares that and closes w.
-// The share comes first: while w closes, the other view's last user may leave.
+// addView adds a new view with one user, or closes it if the set is closed. If the set has a valid view of that
+// version, it shares that view and then closes w. In the other order, that view's last user could leave in between.
 func (v *Set) addView(w *View) (*View, error) {
 	v.mu.Lock()
 	if v.mu.closed {
@@ -92,7 +92,7 @@ func (v *Set) addView(w *View) (*View, error) {
 	}
 	if other := v.shareViewLocked(w.key); other != nil {
 		v.mu.Unlock()
-		_ = v.endView(w) // The session retries.
+		_ = v.endView(w) // A pin that stays behind is removed later, and a lease expires.
 		return other, nil
 	}
 	w.refs = 1

@@ -83,5 +83,9 @@ func TestExpiredViewIsReplaced(t *testing.T) {
 		s.check(oldPages.closed && !newPages.closed, "the expired view's last reader did not close just that view")
 		s.check(open(&letterPages{}) == current, "the new view is not shared")
 		s.wantLetter(current.Volume(), 'a')
+		current.Release()
+		current.Release()
+		synctest.Wait()
+		s.check(newPages.closed, "the new view stays open")
 	})
 }
