@@ -192,6 +192,19 @@ func (v *Set) Lookup(id atoll.MediumID) *Handle {
 	return nil
 }
 
+// IfOpen calls fn with a medium that is open here. It takes no reference. It returns false and no error if the
+// medium is not open, or if fn failed and the medium has closed meanwhile.
+func (v *Set) IfOpen(id atoll.MediumID, fn func(*Handle) error) (open bool, err error) {
+	o := v.Lookup(id)
+	if o == nil {
+		return false, nil
+	}
+	if err = fn(o); err != nil && v.Lookup(id) != o {
+		return false, nil
+	}
+	return true, err
+}
+
 // IsPrimary reports whether a medium is open here. One that only waits for another primary's end is not.
 func (v *Set) IsPrimary(id atoll.MediumID) bool { return v.Lookup(id) != nil }
 

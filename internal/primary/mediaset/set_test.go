@@ -31,6 +31,24 @@ func TestSharedUntilIdle(t *testing.T) {
 	})
 }
 
+func TestIfOpenToleratesClose(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		rec := s.create("disk", catalog.KindVolume)
+		s.acquire(rec).Release()
+		open, err := s.IfOpen(rec.ID, func(*Handle) error { return atoll.ErrTimeout })
+		s.want(err, atoll.ErrTimeout)
+		s.check(open, "an open medium counts as closed")
+		open, err = s.IfOpen(rec.ID, func(o *Handle) error {
+			s.check(o.CloseIdle(0), "the idle medium did not close")
+			err := o.Volume().Checkpoint(ctx)
+			s.want(err, atoll.ErrClosed)
+			return err
+		})
+		s.want(err, nil)
+		s.check(!open, "a medium that closed meanwhile counts as open")
+	})
+}
+
 func TestBorrowerYieldsToClose(t *testing.T) {
 	simulate(t, func(ctx context.Context, s *testServer) {
 		rec := s.create("disk", catalog.KindVolume)

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/primary/quota"
 )
@@ -53,11 +54,13 @@ func (b *Backend) setQuotaHere(ctx context.Context, rec catalog.Medium, r *atoll
 		return nil, fmt.Errorf("set the quota of %q: %w", r.Name, err)
 	}
 	out := &atollv1.Quota{Bytes: settings.Of(rec).Quota}
-	if o := b.volumes.Lookup(rec.ID); o != nil {
-		if err := o.Volume().Checkpoint(ctx); err != nil {
-			return nil, err
+	open, err := b.volumes.IfOpen(rec.ID, func(o *mediaset.Handle) (err error) {
+		if err = o.Volume().Checkpoint(ctx); err == nil {
+			out.UsedBytes, err = quota.Of(o).Recount(ctx)
 		}
-		out.UsedBytes, err = quota.Of(o).Recount(ctx)
+		return err
+	})
+	if open {
 		return out, err
 	}
 	all, err := b.cat.Usages(ctx, rec.Owner)
