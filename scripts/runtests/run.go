@@ -193,7 +193,9 @@ func (r *runner) runJob(ctx context.Context, j testplan.Job) {
 	cmd.Dir = filepath.Join(r.binaries.root, j.Package)
 	cmd.Env = append(slices.Clip(r.env), "TMPDIR="+r.dirs.of(j), "PWD="+cmd.Dir)
 	cmd.WaitDelay = outputDelay
-	out, err := cmd.CombinedOutput()
+	var out []byte
+	var err error
+	r.dirs.withOwnMounts(func() { out, err = cmd.CombinedOutput() })
 	j.Cost = testplan.Cost{Wall: time.Since(begun).Seconds()}
 	if cmd.ProcessState != nil {
 		j.CPU = (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()

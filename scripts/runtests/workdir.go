@@ -94,27 +94,9 @@ func (w workDirs) of(j testplan.Job) string {
 
 // remove first detaches what killed tests have left mounted, since a walk into such a mount can hang.
 func (w workDirs) remove() error {
-	for _, dir := range w.mounts() {
-		if unix.Unmount(dir, unix.MNT_DETACH) != nil {
-			_, _ = output("fusermount3", "-uz", dir) // A failure shows below.
-		}
-	}
+	w.unmount()
 	if left := w.mounts(); len(left) > 0 {
 		return fmt.Errorf("%s is still mounted, so %s and %s are left", left[0], w.disk, w.memory)
 	}
 	return errors.Join(os.RemoveAll(w.disk), os.RemoveAll(w.memory))
-}
-
-// mounts returns the mount points in the directories, the latest first.
-func (w workDirs) mounts() (dirs []string) {
-	text, _ := os.ReadFile("/proc/self/mounts")
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(text)) {
-		dir := unescape.Replace(strings.Split(line, " ")[1])
-		if strings.HasPrefix(dir, w.disk+"/") || strings.HasPrefix(dir, w.memory+"/") {
-			dirs = append(dirs, dir)
-		}
-	}
-	slices.Reverse(dirs)
-	return dirs
 }
