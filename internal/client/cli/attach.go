@@ -442,7 +442,8 @@ func Detach(at Attachment) error {
 		<-time.After(50 * time.Millisecond)
 	}
 	return api.WithHint(fmt.Errorf("detach %s: the device is still in use: %w", at.Volume, atoll.ErrBusy),
-		`if it waits for an unreachable or full volume, "atoll volume detach --force" gives up its unflushed writes`)
+		"stop the programs and containers that use "+at.Device+", and retry; "+
+			`if it waits for an unreachable or full volume, "atoll volume detach --force" gives up its unflushed writes`)
 }
 
 // helperLogPrefix begins each line of a helper's log that is not the error it ended with.
