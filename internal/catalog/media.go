@@ -309,6 +309,24 @@ func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.Medium
 // since, ErrExist if the new name is taken, ErrBusy while a medium that is to be
 // deleted is pinned, ErrLocked (K10), ErrInvalid for a changed kind or a bad value.
 func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
+	return c.updateMedium(ctx, m, nil)
+}
+
+// UpdateAsPrimary is UpdateMedium for the primary that acquired ours. It fails with ErrFenced once another has
+// acquired the medium, because that one may have read the record already. A concurrent change of the head is ErrConflict.
+func (c *Catalog) UpdateAsPrimary(ctx context.Context, m Medium, ours Head) (Medium, error) {
+	h, err := c.Head(ctx, m.ID)
+	if err == nil {
+		err = h.Continues(ours)
+	}
+	if err != nil {
+		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
+	}
+	return c.updateMedium(ctx, m, &h)
+}
+
+// updateMedium also requires that the head is unchanged, if one is given.
+func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Medium, error) {
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("update medium: %w", err)
 	}
@@ -336,6 +354,9 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 		Then: append(c.wantCopies(w, m), Op{Key: kv.Key, Value: encode(w, m)}),
 		Read: []string{kv.Key},
 	}
+	if head != nil {
+		t.If, t.Read = append(t.If, Cmp{Key: headKey(m.ID), Rev: head.Rev}), append(t.Read, headKey(m.ID))
+	}
 	if usageKey(m.Owner, m.ID) != usageKey(old.Owner, m.ID) {
 		ops, err := c.hand(ctx, w, m.ID, old.Owner, m.Owner)
 		if err != nil {
@@ -361,7 +382,7 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 	switch {
 	case err != nil:
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
-	case !ok && res.Got[0].Mod == kv.Mod:
+	case !ok && res.Got[0].Mod == kv.Mod && (head == nil || res.Got[1].Mod == head.Rev):
 		return Medium{}, fmt.Errorf("rename medium %q to %q: %w", old.Name, m.Name, atoll.ErrExist)
 	case !ok:
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, atoll.ErrConflict)

@@ -70,6 +70,8 @@
 //	    frees raw space on the class that gets them, or leaves that class below MoveBelow.
 //	    A medium that compresses changes the code of its other segments by the same rule.
 //	    Shards use the last reserve only to replace compressed segments that take more.
+//	M13 A primary changes the record only in a transaction that checks its epoch. The next
+//	    primary reads the record after it has acquired the medium, so it misses no such change.
 //
 // # Versions, clones, views
 //

@@ -138,7 +138,8 @@ type Medium struct {
 
 	copyRemapsAfter time.Time // Until then no manifest copies remaps that it need not. Whoever writes one owns it.
 
-	minimumUsed chan struct{} // minimumUsed wakes followMinimum.
+	minimumUsed chan struct{} // minimumUsed wakes followRecord.
+	recordDoubt chan struct{} // recordDoubt wakes it after an Update with an unknown outcome.
 	noting      chan struct{} // noting is held while a note is drafted and appended.
 
 	// Only Open and Replay change these fields, under Options.Salvage.
@@ -448,33 +449,6 @@ func (m *Medium) LiveBlocks(o atoll.Ordinal) (int, bool) {
 	}
 	st, _, _ := s.get()
 	return int(s.live.Load()), st == stateOpen || st == stateLive || st == stateVirtual
-}
-
-// Update changes the medium's record: change is called with the current record,
-// again if someone else changed it in between. Durable on return.
-func (m *Medium) Update(ctx context.Context, change func(*catalog.Medium)) error {
-	if err := m.check(); err != nil {
-		return err
-	}
-	if err := acquire(ctx, m.updates); err != nil {
-		return fmt.Errorf("update medium %v: %w", m.id, err)
-	}
-	defer func() { <-m.updates }()
-	for try := 0; ; try++ {
-		rec, err := m.opts.Catalog.Medium(ctx, m.id)
-		if err != nil {
-			return fmt.Errorf("update medium %v: %w", m.id, err)
-		}
-		change(&rec)
-		rec, err = m.opts.Catalog.UpdateMedium(ctx, rec)
-		if err == nil {
-			m.info.Store(&rec)
-			return nil
-		}
-		if !errors.Is(err, atoll.ErrConflict) || try == 10 {
-			return fmt.Errorf("update medium %v: %w", m.id, err)
-		}
-	}
 }
 
 // Doubt notes that the kind could not write all that it has acknowledged. Close then

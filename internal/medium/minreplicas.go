@@ -49,7 +49,7 @@ func (m *Medium) CloseWouldWait() bool {
 	return appended && m.BelowMinimum()
 }
 
-// minimumForWriter is MinReplicas, and wakes followMinimum, so that an idle medium needs no timer.
+// minimumForWriter is MinReplicas, and wakes followRecord, so that an idle medium needs no timer.
 func (m *Medium) minimumForWriter() int {
 	n := m.MinReplicas()
 	if n > 0 {
@@ -61,33 +61,13 @@ func (m *Medium) minimumForWriter() int {
 // followMinimum rereads the record while appends wait for replicas. If they belong to the opening
 // of the medium's contents, nobody can call Update yet.
 func (m *Medium) followMinimum(ctx context.Context) {
-	for {
-		select {
-		case <-m.minimumUsed:
-		case <-ctx.Done():
+	for sleep(ctx, rereadEvery) == nil {
+		_, want := m.WaitsForReplicas()
+		if want == 0 {
 			return
 		}
-		for sleep(ctx, rereadEvery) == nil {
-			_, want := m.WaitsForReplicas()
-			if want == 0 {
-				break
-			}
-			if err := m.RereadRecord(ctx); err != nil {
-				m.log.Debug("record not reread; retrying", "medium", m.id, "err", err)
-			}
+		if err := m.RereadRecord(ctx); err != nil {
+			m.log.Debug("record not reread; retrying", "medium", m.id, "err", err)
 		}
 	}
-}
-
-// RereadRecord makes Info, and the notes in the log, show what others have changed in the record.
-func (m *Medium) RereadRecord(ctx context.Context) error {
-	if err := acquire(ctx, m.updates); err != nil {
-		return err
-	}
-	defer func() { <-m.updates }()
-	rec, err := m.opts.Catalog.Medium(ctx, m.id)
-	if err == nil {
-		m.info.Store(&rec)
-	}
-	return err
 }

@@ -100,7 +100,7 @@ func Open(ctx context.Context, opts Options, id atoll.MediumID) (*Medium, error)
 	if !m.loss.FellBack { // No durable manifest says yet what the fallback drops (M6).
 		m.wg.Go(func() { m.sweep(background) })
 	}
-	m.wg.Go(func() { m.followMinimum(background) })
+	m.wg.Go(func() { m.followRecord(background) })
 	m.metrics.opened(time.Since(start))
 	m.log.InfoContext(ctx, "medium opened", "medium", id, "name", m.Info().Name, "epoch", m.epoch, "dur", time.Since(start))
 	return m, nil
@@ -112,6 +112,7 @@ func newMedium(opts Options, id atoll.MediumID, h catalog.Head) *Medium {
 		opts: opts, log: opts.Log, metrics: opts.Metrics, id: id, epoch: h.Epoch, table: newTable(),
 		manifests: make(chan struct{}, 1), copies: make(chan struct{}, maxMoves), moves: make(chan struct{}, 1), encodes: make(chan struct{}, 1), updates: make(chan struct{}, 1), lost: make(chan struct{}),
 		keeps: make(chan struct{}, 1), sweeps: make(chan struct{}, 1), minimumUsed: make(chan struct{}, 1), noting: make(chan struct{}, 1),
+		recordDoubt: make(chan struct{}, 1),
 	}
 	m.tenure.Store(&tenure{session: opts.Session, over: make(chan struct{})})
 	m.own = newOwner(opts.Catalog, h, m.lose)
