@@ -59,7 +59,8 @@ type DB struct {
 	longTurn atomic.Bool  // TryEnter has waited in vain since the last turn began.
 	spins    atomic.Int64 // This counts the waits of TryEnter.
 
-	lastCommit atomic.Int64 // The last commit has waited so many nanoseconds for the disks.
+	lastCommit  atomic.Int64              // The last commit has waited so many nanoseconds for the disks.
+	commitBegan atomic.Pointer[time.Time] // It is nil unless a commit waits for the disks now.
 
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies

@@ -57,8 +57,10 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*DB, error) {
 // written waits until a batch is durable, and gives its memory back.
 func (db *DB) written(b *pebble.Batch) error {
 	begun := time.Now()
+	db.commitBegan.Store(&begun)
 	err := db.index.Wait(b)
 	db.lastCommit.Store(int64(time.Since(begun)))
+	db.commitBegan.Store(nil)
 	return errors.Join(err, b.Close())
 }
 

@@ -67,15 +67,34 @@ func (tx *Tx) ApplyLarge() {
 
 // MayStall reports whether there are changes that the index might not take at once. Snapshot and Reader would wait for
 // that, so a caller that cannot wait needs a scheduler for them.
-func (tx *Tx) MayStall() bool { return len(tx.dirty) > 0 && tx.db.index.MayStall() }
+func (tx *Tx) MayStall() bool {
+	return len(tx.dirty) > 0 && (tx.db.index.MayStall() || tx.db.committingFor() > stalledCommit)
+}
 
-// slowCommit is the duration of a commit beyond which the disks count as slow.
-const slowCommit = 25 * time.Millisecond
+const (
+	// slowCommit is the duration of a commit beyond which the disks count as slow.
+	slowCommit = 25 * time.Millisecond
+	// stalledCommit is the one beyond which a commit may not end soon at all.
+	stalledCommit = 250 * time.Millisecond
+)
 
-// applyMayWait is MayStall, and is also true while the disks are slow. Any batch may fill a memtable, and then waits
-// for them twice.
+// committingFor returns how long the present commit has waited for the disks, or 0 if there is none.
+func (db *DB) committingFor() time.Duration {
+	if began := db.commitBegan.Load(); began != nil {
+		return time.Since(*began)
+	}
+	return 0
+}
+
+// applyMayWait is MayStall, and is also true while the disks are slow or too few. Any batch may fill a memtable, and
+// then waits for them twice.
 func (tx *Tx) applyMayWait() bool {
-	return tx.MayStall() || len(tx.dirty) > 0 && time.Duration(tx.db.lastCommit.Load()) > max(slowCommit, tx.patience)
+	if len(tx.dirty) == 0 {
+		return false
+	}
+	db := tx.db
+	slow := max(time.Duration(db.lastCommit.Load()), db.committingFor()) > max(slowCommit, tx.patience)
+	return slow || tx.MayStall() || db.vol != nil && db.vol.BelowMinimum()
 }
 
 // batchSteps returns about how much work the next batch is.

@@ -180,3 +180,38 @@ func TestWalksAvoidSlowDisks(t *testing.T) {
 		}
 	})
 }
+
+// The same holds while a commit does not end, although all earlier ones were quick.
+func TestWalksAvoidHangingCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var hangs atomic.Bool
+		resume := make(chan struct{})
+		d := openLimited(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileSyncData && hangs.Load() {
+				<-resume
+			}
+			return nil
+		})), Options{})
+		set := func(tx *Tx) error { tx.Set([]byte("a"), slowValue(0), false); return nil }
+		mustUpdate(t, d, set)
+		synctest.Wait()
+		hangs.Store(true)
+		committed := make(chan error)
+		go func() { committed <- d.Update(t.Context(), set) }()
+		for _, wait := range []time.Duration{2 * slowCommit, stalledCommit} {
+			time.Sleep(wait)
+			tx, n := d.TryEnter(), 0
+			tx.Set([]byte("b"), slowValue(0), false)
+			tx.Unit()
+			tx.Names(None, Bound{}, Bound{}, false, func([]byte, Kind) bool { n++; return true })
+			if applied := len(tx.dirty) == 0; n != 2 || applied || tx.MayStall() != (wait == stalledCommit) {
+				t.Errorf("after %v more, the walk has found %d keys; applied: %t, may stall: %t", wait, n, applied, tx.MayStall())
+			}
+			tx.Leave()
+		}
+		close(resume)
+		if err := <-committed; err != nil {
+			t.Fatal(err)
+		}
+	})
+}
