@@ -114,6 +114,15 @@ func (o outcome) check(t *testing.T) {
 	}
 }
 
+// save writes the trace to bin/KIND-SEED.log.
+func (o outcome) save(t *testing.T, kind string) {
+	t.Helper()
+	name := fmt.Sprintf("bin/%s-%d.log", kind, o.seed)
+	clienttest.NoError(t, os.MkdirAll(filepath.Join(projectRoot, "bin"), 0o777))
+	clienttest.NoError(t, os.WriteFile(filepath.Join(projectRoot, name), o.trace, 0o666))
+	t.Log("the trace is in", name)
+}
+
 // fixedSeeds are quick, and cover most features and faults between them.
 var fixedSeeds = []uint64{1, 13, 22, 2, 3, 7, 9, 11, 17, 19}
 
@@ -160,11 +169,9 @@ func TestSearch(t *testing.T) {
 	}
 	p := program{path: build(t)}
 	if seed, chosen := tiertest.ChosenSeed(t); chosen {
-		o, name := p.run(seed), fmt.Sprintf("bin/simulation-%d.log", seed)
+		o := p.run(seed)
 		o.check(t)
-		clienttest.NoError(t, os.MkdirAll(filepath.Join(projectRoot, "bin"), 0o777))
-		clienttest.NoError(t, os.WriteFile(filepath.Join(projectRoot, name), o.trace, 0o666))
-		t.Log("the trace is in", name)
+		o.save(t, "simulation")
 		return
 	}
 	newSeeds := func(yield func(uint64) bool) {
@@ -179,6 +186,9 @@ func TestSearch(t *testing.T) {
 	traces := map[uint64][sha256.Size]byte{}
 	p.runAll(newSeeds, func(o outcome) {
 		o.check(t)
+		if o.finding != "" { // Now and then a seed does not replay, and this trace is all there is.
+			o.save(t, "finding")
+		}
 		if first, again := traces[o.seed]; again {
 			twice++
 			if first == o.digest() {
