@@ -254,6 +254,10 @@ func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
 			p.Text = fmt.Sprintf("disk %s on %s is missing or empty; it held node %d", path, host, m.node)
 			p.Fix = fmt.Sprintf(`mount it; if it is a new disk, on %s: "atoll node replace %d %s"`, host, m.node, path)
 		}
+		if m.node != 0 && !known && slices.Contains(d.opts.Configured, path) { // The metadata is older than the node.
+			p.Text = fmt.Sprintf("disk %s on %s is missing or empty; it held node %d, which the cluster's metadata lacks", path, host, m.node)
+			p.Fix += "; if it is gone for good, remove it from the server's settings"
+		}
 		if m.err != nil {
 			p.Text = fmt.Sprintf("disk %s on %s cannot be opened: %v", path, host, m.err)
 			p.Fix = strings.Replace(p.Fix, "mount it", "repair it, or mount the right disk there", 1)

@@ -284,8 +284,14 @@ func (w *world) addSuccessor(old *disk, standby bool) uint32 {
 	return added.Id
 }
 
+// lostNode is a node whose disk the operator has taken out.
+type lostNode struct {
+	id   uint32
+	disk *disk
+}
+
 func (d *disk) remove() {
-	d.machine.w.lostNodes = append(d.machine.w.lostNodes, d.nodeID())
+	d.machine.w.lostNodes = append(d.machine.w.lostNodes, lostNode{d.nodeID(), d})
 	d.load(d.files.Clone())
 	d.machine.disks = filter(d.machine.disks, func(other *disk) bool { return other != d })
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -199,10 +200,19 @@ func (w *world) revertEtcd(s snapshot) {
 // finishReconciliation follows the advice of status after the catalog was restored or has gone back.
 func (w *world) finishReconciliation() {
 	w.within(w.plan.recovery, "all servers start", w.allServe)
-	for _, id := range w.lostNodes { // The catalog may have them again.
+	for _, n := range w.lostNodes { // The catalog may have them again, or be older than they are.
+		unknown := false
 		w.within(w.plan.recovery, "remove a node again", func() error {
-			return unlessAbsent(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: id, State: "removed", Lost: true}))
+			_, err := call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: n.id, State: "removed", Lost: true})
+			unknown = errors.Is(err, atoll.ErrNotExist)
+			return unlessAbsent(nil, err)
 		})
+		if m, at := n.disk.machine, slices.Index(n.disk.machine.flags, n.disk.path); unknown && at > 0 {
+			w.logf("the operator removes %v from the settings", n.disk)
+			m.flags = slices.Concat(m.flags[:at-1], m.flags[at+1:])
+			m.keepDown(m.terminate, time.Second)
+			w.within(w.plan.recovery, "all servers start", w.allServe)
+		}
 	}
 	w.within(w.plan.recovery, "the metadata are reconciled", w.discardUnclaimed)
 	w.within(w.plan.recovery, "resume deletion", func() error {

@@ -42,7 +42,7 @@ type world struct {
 	live     map[string]*process // The key is the process's name as a client of etcd.
 
 	backups   []*catalog.Backup // The operator takes one of the metadata before each episode.
-	lostNodes []uint32          // The disks of these nodes are gone.
+	lostNodes []lostNode        // The disks of these nodes are gone.
 	snapshots []snapshot        // A hypervisor takes one of all running machines before each episode.
 	reverted  bool              // Something has gone back in time.
 	// codedOnOneHost says that a code was chosen for the disks of the only host. With a second host, status would rightly
