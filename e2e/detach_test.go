@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// A container can have a copy of a device's mount, which an unmount on the host does not end.
+// A container can have a copy of a device's mount, which an unmount on the host does not end. The test is not
+// parallel, because its container would also copy the mounts of other tests.
 func TestDetachNamesContainers(t *testing.T) {
-	t.Parallel()
 	needRoot(t)
 	need(t, "mkfs.ext4", "losetup", "mount", "umount")
 	s := startServer(t, "--nbd", "none")
