@@ -38,7 +38,7 @@ func Delete(ctx context.Context, opts Options, id atoll.MediumID) error {
 	}
 	own := newOwner(opts.Catalog, h, func(error) {})
 	rec.State = catalog.MediumDetached
-	if rec, err = opts.Catalog.UpdateMedium(ctx, rec); err != nil {
+	if rec, err = own.updateRecord(ctx, rec); err != nil {
 		_ = own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headReleased(h), nil })
 		return fmt.Errorf("delete medium %v: %w", id, err)
 	}

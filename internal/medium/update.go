@@ -81,13 +81,13 @@ func (m *Medium) followRecord(ctx context.Context) {
 	}
 }
 
-// settleRecord finds out what became of an Update that timed out. It writes the record instead of reading it,
-// so that a transaction which is still on its way can no longer succeed.
+// settleRecord finds out what became of an Update that timed out. It writes the record, so that a transaction which is
+// still on its way can no longer succeed. If the catalog takes no writes, as when it is full, a read must do.
 func (m *Medium) settleRecord(ctx context.Context) {
-	if sleep(ctx, rereadEvery) != nil || m.check() != nil {
+	if sleep(ctx, rereadEvery) != nil || m.check() != nil || m.Update(ctx, func(*catalog.Medium) {}) == nil {
 		return
 	}
-	if err := m.Update(ctx, func(*catalog.Medium) {}); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+	if err := m.RereadRecord(ctx); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		m.log.Debug("record not reread; retrying", "medium", m.id, "err", err)
 		m.kick(m.recordDoubt)
 	}
