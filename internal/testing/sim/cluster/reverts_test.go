@@ -200,21 +200,34 @@ func (w *world) revertEtcd(s snapshot) {
 // finishReconciliation follows the advice of status after the catalog was restored or has gone back.
 func (w *world) finishReconciliation() {
 	w.within(w.plan.recovery, "all servers start", w.allServe)
+	remove := func(n lostNode) error {
+		return errorOf(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: n.id, State: "removed", Lost: true}))
+	}
+	var unknown []lostNode
 	for _, n := range w.lostNodes { // The catalog may have them again, or be older than they are.
-		unknown := false
 		w.within(w.plan.recovery, "remove a node again", func() error {
-			_, err := call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: n.id, State: "removed", Lost: true})
-			unknown = errors.Is(err, atoll.ErrNotExist)
+			err := remove(n)
+			if errors.Is(err, atoll.ErrNotExist) {
+				unknown = append(unknown, n)
+			}
 			return unlessAbsent(nil, err)
 		})
-		if m, at := n.disk.machine, slices.Index(n.disk.machine.flags, n.disk.path); unknown && at > 0 {
+	}
+	for _, n := range unknown {
+		if m, at := n.disk.machine, slices.Index(n.disk.machine.flags, n.disk.path); at > 0 {
 			w.logf("the operator removes %v from the settings", n.disk)
 			m.flags = slices.Concat(m.flags[:at-1], m.flags[at+1:])
 			m.keepDown(m.terminate, time.Second)
 			w.within(w.plan.recovery, "all servers start", w.allServe)
 		}
 	}
-	w.within(w.plan.recovery, "the metadata are reconciled", w.discardUnclaimed)
+	w.within(w.plan.recovery, "the metadata are reconciled", func() error {
+		err := w.discardUnclaimed()
+		for _, n := range unknown { // Reconciliation may have found them in a roster by now, and waits for them.
+			err = errors.Join(err, unlessAbsent(nil, remove(n)))
+		}
+		return err
+	})
 	w.within(w.plan.recovery, "resume deletion", func() error {
 		return errorOf(call(w, w.api().Cluster.ResumeDeletion, &atollv1.ResumeDeletionRequest{}))
 	})
