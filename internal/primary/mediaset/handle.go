@@ -122,5 +122,8 @@ func Poll(ctx context.Context, o *Handle, ok func() bool) error {
 // Recoding reports whether segments are being brought into the form that the medium's policy asks for.
 func (o *Handle) Recoding() bool { return o.usable() && o.medium.Valid() && o.medium.Recoding() }
 
-// reorganizing reports whether a close would interrupt the encoding or reordering of the medium's data.
-func (o *Handle) reorganizing() bool { return o.Recoding() || o.usable() && o.volume.Reordering() }
+// reorganizing reports whether a close would interrupt the encoding or reordering of the medium's data. That does
+// not count for a deleted medium, whose space cannot be freed while it is open.
+func (o *Handle) reorganizing() bool {
+	return o.usable() && !isDeleted(o.medium.Info()) && (o.Recoding() || o.volume.Reordering())
+}

@@ -75,6 +75,11 @@ func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (
 			}
 			return nil, v.ExplainBusy(ctx, rec, naming.Named(fmt.Errorf("open volume %q: %w", rec.Name, o.err), rec))
 		}
+		if isDeleted(o.medium.Info()) && !isDeleted(rec) { // The open may have waited for the primary that deleted it.
+			o.Release()
+			o.CloseIdle(0)
+			return nil, naming.Named(fmt.Errorf("open volume %q: it was deleted: %w", rec.Name, atoll.ErrNotExist), rec)
+		}
 		o.awaitBriefHolder(ctx)
 		if o.medium.Valid() && o.failure() == nil {
 			return o, nil
@@ -85,6 +90,11 @@ func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (
 			return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
 		}
 	}
+}
+
+// isDeleted reports whether a medium is deleted for good, and stays only for its clones or until its segments are gone.
+func isDeleted(rec catalog.Medium) bool {
+	return rec.State == catalog.MediumDetached || rec.State == catalog.MediumDeleting
 }
 
 // startLoading adds the handle of a medium that has none, and begins to open it. v.mu is held.
@@ -176,7 +186,7 @@ func (v *Set) openVolume(ctx context.Context, o *Handle, rec catalog.Medium) (er
 	o.export = v.opts.NewExport(o)
 	if err = tidyImports(ctx, o); err == nil {
 		o.slot.quota, o.slot.epoch, o.slot.servesFor = o.quota, m.Epoch(), m.ServesFor
-		o.slot.noEngine = Receiving(m.Info()) || m.Info().State == catalog.MediumDetached
+		o.slot.noEngine = Receiving(m.Info()) || isDeleted(m.Info())
 		err = o.slot.open(ctx, v, o.volume, rec)
 	}
 	if err == nil {
