@@ -122,8 +122,8 @@ func Poll(ctx context.Context, o *Handle, ok func() bool) error {
 // Recoding reports whether segments are being brought into the form that the medium's policy asks for.
 func (o *Handle) Recoding() bool { return o.usable() && o.medium.Valid() && o.medium.Recoding() }
 
-// reorganizing reports whether a close would interrupt the encoding or reordering of the medium's data. That does
-// not count for a deleted medium, whose space cannot be freed while it is open.
+// reorganizing reports whether a close would interrupt the encoding or reordering of the medium's data. It is
+// false for a deleted medium, because keeping that open delays the freeing of its space.
 func (o *Handle) reorganizing() bool {
 	return o.usable() && !isDeleted(o.medium.Info()) && (o.Recoding() || o.volume.Reordering())
 }
