@@ -130,7 +130,7 @@ func (w *world) discardAfterRevert() error {
 func (w *world) revertCatalog() {
 	w.logf("episode: reverted catalog")
 	s := w.drawSnapshot(nil)
-	w.revertEtcd(s)
+	w.revertEtcd(s, nil)
 	concurrently(w.machines, func(m *machine) {
 		time.Sleep(w.between(time.Millisecond, 10*time.Second))
 		m.down--
@@ -158,7 +158,7 @@ func (w *world) revertMajority() {
 	}
 	newer := pick(w, w.disks()...).machine
 	s := w.drawSnapshot(newer)
-	w.revertEtcd(s)
+	w.revertEtcd(s, newer)
 	newer.down--
 	newer.boot()
 	w.within(w.plan.recovery, "the newer server starts", func() error { return w.serves(newer) })
@@ -181,10 +181,11 @@ func (w *world) serves(m *machine) error {
 	return nil
 }
 
-// revertEtcd ends all servers and puts back etcd. The caller lets each machine start again.
-func (w *world) revertEtcd(s snapshot) {
+// revertEtcd ends all servers and puts back etcd. The caller lets each machine start again. A survivor ends last,
+// because the others could otherwise acknowledge writes that only their disks have, and those disks go back.
+func (w *world) revertEtcd(s snapshot, survivor *machine) {
 	clean := w.oneIn(2)
-	concurrently(w.machines, func(m *machine) {
+	end := func(m *machine) {
 		m.down++
 		if clean {
 			m.terminate()
@@ -192,7 +193,11 @@ func (w *world) revertEtcd(s snapshot) {
 		} else {
 			m.cutPower()
 		}
-	})
+	}
+	concurrently(filter(w.machines, func(m *machine) bool { return m != survivor }), end)
+	if survivor != nil {
+		end(survivor)
+	}
 	w.logf("etcd goes back by %v", time.Since(s.taken))
 	w.etcd = s.etcd()
 }
