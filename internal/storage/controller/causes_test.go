@@ -465,3 +465,16 @@ func TestRejoiningServerKeepsItsNodes(t *testing.T) {
 		}
 	}
 }
+
+// A medium in the trash that is in doubt holds up repairs, and no command finds it by its name.
+func TestAdviceForTrashedMediumInDoubt(t *testing.T) {
+	st := servers(4)
+	down(st, 2, 0)
+	const commands = `"atoll trash restore 0000000000000001" and then "atoll volume recover m"`
+	for _, forcible := range []bool{false, true} {
+		st.Defects[catalog.DefectKey{Medium: 1, Code: catalog.DefectInDoubt}] = catalog.Defect{Name: "m", Removed: true, Forcible: forcible}
+		if fix := DefectsOf(st, 1)[0].Fix; strings.Contains(fix, commands) != forcible {
+			t.Errorf("forcible %v: %s", forcible, fix)
+		}
+	}
+}

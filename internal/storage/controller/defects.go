@@ -94,10 +94,13 @@ func defectProblem(st *catalog.State, key catalog.DefectKey, d catalog.Defect) c
 		}
 		p.Fix = `start the servers of the missing nodes ("atoll node ls")`
 		force := fmt.Sprintf(`"atoll volume recover %s"`, catalog.Operand(d.Name))
-		switch forcible := d.Forcible && !d.Removed; {
-		case forcible && OnlyRemovedAreMissing(st):
+		if d.Removed { // The trash may hold other media of that name, so the first command takes the ID.
+			force = fmt.Sprintf(`if it is in the trash, "atoll trash restore %v" and then %s`, key.Medium, force)
+		}
+		switch {
+		case d.Forcible && OnlyRemovedAreMissing(st):
 			p.Fix = "the missing nodes were removed; to accept the remaining replica: " + force
-		case forcible:
+		case d.Forcible:
 			p.Fix += "; if none can come back: " + force
 		}
 	case catalog.DefectIncomplete:

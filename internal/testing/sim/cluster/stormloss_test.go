@@ -2,9 +2,8 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -60,6 +59,11 @@ func (w *world) loseDiskInStorm() {
 	w.replace(d)
 }
 
+var (
+	restoreAdvice = regexp.MustCompile(`"atoll trash restore (\w+)"`)
+	recoverAdvice = regexp.MustCompile(`"atoll volume recover ([^"]+)"`)
+)
+
 // recoverMediaInDoubt follows the advice of status for media whose other replica crashed before their disk was lost in a
 // storm. The model then shows whether that replica had everything.
 func (w *world) recoverMediaInDoubt() error {
@@ -68,10 +72,14 @@ func (w *world) recoverMediaInDoubt() error {
 	}
 	status, err := ask(w, w.api().Cluster.GetStatus, &atollv1.GetStatusRequest{})
 	for _, p := range status.GetProblems() {
-		var name string
-		_, _ = fmt.Sscanf(p.Text, "%q", &name)
-		if p.Code == string(catalog.DefectInDoubt) && strings.Contains(p.Fix, "atoll volume recover") {
-			err = errors.Join(err, errorOf(call(w, w.api().Volumes.RecoverVolume, &atollv1.RecoverVolumeRequest{Name: name})))
+		if p.Code != string(catalog.DefectInDoubt) {
+			continue
+		}
+		if id := restoreAdvice.FindStringSubmatch(p.Fix); id != nil {
+			err = errors.Join(err, errorOf(call(w, w.api().Trash.RestoreTrash, &atollv1.RestoreTrashRequest{Id: id[1]})))
+		}
+		if name := recoverAdvice.FindStringSubmatch(p.Fix); name != nil {
+			err = errors.Join(err, errorOf(call(w, w.api().Volumes.RecoverVolume, &atollv1.RecoverVolumeRequest{Name: name[1]})))
 		}
 	}
 	return err
