@@ -185,10 +185,14 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 			break
 		}
 		if lacks {
-			copies.Go(func() error { return r.copy(ctx, s) })
+			copies.Go(func() error { return r.copy(ctx, s, head.Epoch) })
 		}
 	}
-	if copyErr := copies.Wait(); err == nil {
+	copyErr := copies.Wait()
+	if errors.Is(copyErr, atoll.ErrFenced) { // The next attempt needs a later epoch.
+		r.settle(ctx, head.Medium)
+	}
+	if err == nil {
 		err = copyErr
 	}
 	if err == nil && unsure {
@@ -212,7 +216,7 @@ func (r *refiller) isMember(seg atoll.SegmentID) bool {
 	return slices.Contains(r.h.opts.Catalog.State().CopysetOf(seg).Nodes, r.id)
 }
 
-// settle seals the last segments of a medium that has no primary. A primary does that itself.
+// settle seals the last segments of a medium that has no primary, under a new epoch. A primary seals them itself.
 func (r *refiller) settle(ctx context.Context, id atoll.MediumID) {
 	if r.h.opts.Media == nil || time.Since(r.settled[id]) < settleAgain {
 		return
@@ -237,8 +241,9 @@ func (r *refiller) lacks(ctx context.Context, s catalog.Sealed) (bool, error) {
 	return !slices.Contains(s.Unverified, r.id) && (!there || !own.Sealed && own.Length < s.Length), err
 }
 
-// copy makes the node's replica of a sealed segment, from the members that have all of it.
-func (r *refiller) copy(ctx context.Context, s catalog.Sealed) error {
+// copy makes the node's replica of a sealed segment, from the members that have all of it. The medium's records
+// listed the segment under the epoch current, or a later one.
+func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epoch) error {
 	st := r.h.opts.Catalog.State()
 	var from []atoll.NodeID
 	var epoch atoll.Epoch
@@ -256,9 +261,13 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed) error {
 	if len(from) == 0 {
 		return fmt.Errorf("no node that is up has segment %v", s.Seg)
 	}
+	// A node refuses a replica under the epoch that deleted it. If that epoch is over and the segment is still recorded,
+	// only this replica was given up, and the next epoch brings it back.
+	fenced := r.node.FencedAt(s.Seg)
+	epoch = max(epoch, fenced, min(fenced+1, current))
 	r.reportCopying(ctx, s.Seg.Medium)
 	start := time.Now()
-	err := r.h.opts.Nodes.Replicate(qos.WithPacer(ctx, r.pacer), s, max(epoch, r.node.FencedAt(s.Seg)), from, r.id)
+	err := r.h.opts.Nodes.Replicate(qos.WithPacer(ctx, r.pacer), s, epoch, from, r.id)
 	if err != nil {
 		r.h.opts.Metrics.copied(0, time.Since(start))
 		return err
