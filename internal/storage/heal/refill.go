@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -175,6 +176,7 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 		return nil // Nothing shows that this node is the cause.
 	}
 	var copies errgroup.Group
+	var refused atomic.Bool
 	copies.SetLimit(copiesAtOnce)
 	for _, s := range recorded {
 		if !r.isMember(s.Seg) {
@@ -185,15 +187,20 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 			break
 		}
 		if lacks {
-			copies.Go(func() error { return r.copy(ctx, s, head.Epoch) })
+			copies.Go(func() error {
+				err := r.copy(ctx, s, head.Epoch)
+				if errors.Is(err, atoll.ErrFenced) {
+					refused.Store(true)
+				}
+				return err
+			})
 		}
 	}
-	copyErr := copies.Wait()
-	if errors.Is(copyErr, atoll.ErrFenced) { // The next attempt needs a later epoch.
-		r.settle(ctx, head.Medium)
-	}
-	if err == nil {
+	if copyErr := copies.Wait(); err == nil {
 		err = copyErr
+	}
+	if refused.Load() { // The next attempt needs a later epoch.
+		r.settle(ctx, head.Medium)
 	}
 	if err == nil && unsure {
 		err = errors.New("its last segments are not sealed yet")
@@ -216,7 +223,7 @@ func (r *refiller) isMember(seg atoll.SegmentID) bool {
 	return slices.Contains(r.h.opts.Catalog.State().CopysetOf(seg).Nodes, r.id)
 }
 
-// settle seals the last segments of a medium that has no primary, under a new epoch. A primary seals them itself.
+// settle raises the epoch of a medium that has no primary, and seals its last segments. A primary seals them itself.
 func (r *refiller) settle(ctx context.Context, id atoll.MediumID) {
 	if r.h.opts.Media == nil || time.Since(r.settled[id]) < settleAgain {
 		return
@@ -241,8 +248,8 @@ func (r *refiller) lacks(ctx context.Context, s catalog.Sealed) (bool, error) {
 	return !slices.Contains(s.Unverified, r.id) && (!there || !own.Sealed && own.Length < s.Length), err
 }
 
-// copy makes the node's replica of a sealed segment, from the members that have all of it. The medium's records
-// listed the segment under the epoch current, or a later one.
+// copy makes the node's replica of a sealed segment, from the members that have all of it. current is the
+// head's epoch, and was read before the records that list the segment.
 func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epoch) error {
 	st := r.h.opts.Catalog.State()
 	var from []atoll.NodeID
@@ -264,10 +271,12 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 	// A node refuses a replica under the epoch that deleted it. If that epoch is over and the segment is still recorded,
 	// only this replica was given up, and the next epoch brings it back.
 	fenced := r.node.FencedAt(s.Seg)
-	epoch = max(epoch, fenced, min(fenced+1, current))
+	if _, there, err := stream.ReplicaOn(ctx, r.node, s.Seg); err == nil && !there && fenced < current {
+		fenced++
+	}
 	r.reportCopying(ctx, s.Seg.Medium)
 	start := time.Now()
-	err := r.h.opts.Nodes.Replicate(qos.WithPacer(ctx, r.pacer), s, epoch, from, r.id)
+	err := r.h.opts.Nodes.Replicate(qos.WithPacer(ctx, r.pacer), s, max(epoch, fenced), from, r.id)
 	if err != nil {
 		r.h.opts.Metrics.copied(0, time.Since(start))
 		return err
