@@ -141,10 +141,10 @@ func (t readTally) with(err error) readTally {
 	return t
 }
 
-// suspected reports whether a node is down or has failed lately. One that is only slow still serves its shard, because
+// suspected reports whether a node is out of reach or has failed lately. One that is only slow still serves its shard, because
 // decoding would fetch several times the bytes.
 func (n *Nodes) suspected(p *peer) bool {
-	if n.leaseLost(p) {
+	if n.outOfReach(p) {
 		return true
 	}
 	if !n.anySuspects() {

@@ -117,6 +117,25 @@ func TestReadsAvoidDownNodesButNotSlowShards(t *testing.T) {
 	}
 }
 
+// A server that is cut off keeps its lease, and its successor has not asked its nodes yet.
+func TestReadsAvoidNodesBehindBrokenLinks(t *testing.T) {
+	for _, coded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			q, self := newQueuedCluster(t, time.Millisecond), atoll.UUID{9}
+			q.view.self = func() atoll.UUID { return self }
+			q.nodes[1].occupy(time.Minute)
+			q.cluster.editNode(1, func(n *catalog.Node) { n.Addr = "cut off" })
+			q.cluster.change(func(st *catalog.State) {
+				st.Processes = map[atoll.UUID]catalog.Process{self: {Unreachable: []string{"cut off"}}}
+			})
+			began := time.Now()
+			if err := q.read(t.Context(), coded, make([]byte, atoll.BlockSize)); err != nil || time.Since(began) > time.Millisecond {
+				t.Errorf("coded %v: %v after %v", coded, err, time.Since(began))
+			}
+		})
+	}
+}
+
 func TestReadLeavesStuckNodeWithoutBudget(t *testing.T) {
 	for _, coded := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

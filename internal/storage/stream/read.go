@@ -85,7 +85,7 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 		if p.load.overtaken.Load() > 0 {
 			key += int64(2 * time.Minute)
 		}
-		if n.leaseLost(p) {
+		if n.outOfReach(p) {
 			key += int64(time.Hour)
 		}
 		if n.anySuspects() {
@@ -106,8 +106,15 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 	return count
 }
 
-// leaseLost reports whether a node belongs to another server that has no lease, as the last primary after a takeover.
-func (n *Nodes) leaseLost(p *peer) bool { return !p.local && !n.State().Nodes[p.id].Up }
+// outOfReach reports whether a node belongs to another server that has no lease, or that this server's probes do not
+// reach. The last primary after a takeover is often one of these.
+func (n *Nodes) outOfReach(p *peer) bool {
+	if p.local {
+		return false
+	}
+	rec := n.State().Nodes[p.id]
+	return !rec.Up || !n.reaches(rec)
+}
 
 func (n *Nodes) anySuspects() bool {
 	n.mu.RLock()

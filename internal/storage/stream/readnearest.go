@@ -35,7 +35,7 @@ func (n *Nodes) unresponsive(p *peer, bytes int) bool {
 	if p.local {
 		return p.load.reading.Load() > 0 && p.load.stuck(n.epoch, bytes)
 	}
-	return n.leaseLost(p) || !n.reaches(n.State().Nodes[p.id])
+	return n.outOfReach(p)
 }
 
 // sound reports whether a node is neither suspected nor much slower than its peers.
