@@ -201,6 +201,10 @@ func (n *Node) open() (err error) {
 	if err := endSwap(n.fs); err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
+	// A killed process may leave a file whose name a power cut would still take. That file is about to get a state (S3).
+	if err := syncNames(n.fs); err != nil {
+		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
+	}
 	loaded, err := readStates(n.fs)
 	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)

@@ -32,3 +32,25 @@ func TestUnflushedTailAfterKill(t *testing.T) {
 		t.Errorf("the node vouched for %d blocks and has %d after a power cut, want 2", vouched.Length, after.Length)
 	}
 }
+
+// A killed process leaves a file that it created, and whose directory it did not sync. The next process
+// takes that file for the segment, so a power cut must not take it away.
+func TestUnsyncedFileAfterKill(t *testing.T) {
+	disk, id := hosttest.NewDisk(1), testSeg(1)
+	must(t, Format(disk, Identity{Cluster: testCluster, Node: 1}))
+	openNode(t, disk).Abort()
+	f, err := disk.Create(segmentPath(id))
+	must(t, err)
+	must(t, f.Close())
+
+	n := openNode(t, disk)
+	must(t, n.Create(bg(), id, 1, atoll.SegmentBlocks))
+	a := newWriter(id, 1).batch(1)
+	defer a.Vec.Release()
+	must(t, n.Extend(bg(), id, 1, 0, bytes.Join(a.Vec.Slices(), nil)))
+	after, err := openNode(t, disk.CrashKeep(func(int) bool { return false })).Fence(bg(), id, 2)
+	must(t, err)
+	if after.Length != 2 {
+		t.Errorf("the node acknowledged 2 blocks, and has %d after a power cut (%v)", after.Length, after.Grade)
+	}
+}

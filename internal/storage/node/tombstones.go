@@ -20,8 +20,8 @@ import (
 //     leaves garbage, as a node does that has missed a deletion. The primary removes that, or heal (H5).
 const keptTombstones = 4096
 
-// syncRemovals makes it durable that segment files were removed or became slots.
-func syncRemovals(fs host.FS) error {
+// syncNames makes it durable that segment files were created, removed or became slots.
+func syncNames(fs host.FS) error {
 	return errors.Join(fs.SyncDir(segmentsDir), fs.SyncDir(slotsDir))
 }
 
@@ -33,7 +33,7 @@ func (l *stateLog) forgetOld() {
 	all := l.snapshot()
 	old := all.absentByAge()[:max(0, all.absent.Len()-keptTombstones)]
 	old = slices.DeleteFunc(old, func(a absentEntry) bool { return a.hasFile || a.flags&fencedFirst != 0 })
-	if len(old) == 0 || syncRemovals(l.fs) != nil { // The next rewrite tries again.
+	if len(old) == 0 || syncNames(l.fs) != nil { // The next rewrite tries again.
 		return
 	}
 	for _, a := range old {
@@ -50,7 +50,7 @@ func (l *stateLog) forgetOld() {
 // The caller has removed their files.
 func (s *loadedStates) forgetOld(fs host.FS) {
 	old := len(s.absent) - keptTombstones
-	if old <= 0 || syncRemovals(fs) != nil {
+	if old <= 0 || syncNames(fs) != nil {
 		return
 	}
 	recent := map[atoll.SegmentID]bool{}
