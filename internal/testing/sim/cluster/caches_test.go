@@ -22,6 +22,9 @@ type kernel struct {
 	unmounted       bool
 	programs        int // programs counts those that use the mount.
 
+	creating int       // So many requests to create a file are unanswered.
+	created  time.Time // The last one was answered then.
+
 	root    *inode
 	inodes  map[uint64]*inode
 	version uint64 // version orders requests against changes of attributes.

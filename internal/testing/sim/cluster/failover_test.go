@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
@@ -62,6 +63,9 @@ func (w *world) failover() {
 		at, limit := pick(w, others...), w.plan.recovery
 		if slices.Contains(redundant, m) {
 			limit = takeoverLimit
+			if m.mayHaveWriteLease(victim) { // The other mounts wait for writes that it may have reported as done (F19).
+				limit += atoll.LiveMountGrace
+			}
 			defer w.covered("takeover")
 		}
 		waiting, served := context.WithCancel(w.ctx)

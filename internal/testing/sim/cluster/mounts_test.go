@@ -124,6 +124,13 @@ func (w *world) expectMountsToLast(media []*medium, failing ...*machine) (end fu
 	}
 }
 
+// mayHaveWriteLease reports whether a machine's mount of the medium is creating a file, or has just created one.
+func (m *medium) mayHaveWriteLease(at *machine) bool {
+	return slices.ContainsFunc(m.w.mountsOf(m.name), func(p *mountPoint) bool {
+		return p.at == at && p.kernel != nil && (p.kernel.creating > 0 || time.Since(p.kernel.created) < time.Second/4)
+	})
+}
+
 // checkMounts demands that every mount of a file system is served again.
 func (m *medium) checkMounts() {
 	for _, p := range m.w.mountsOf(m.name) {

@@ -61,7 +61,9 @@ func (k directory) tryOpen(name string, create, force bool) (*openFile, error) {
 
 func (k directory) create(name string) (*openFile, error) {
 	in := gofuse.CreateIn{Flags: unix.O_CREAT | unix.O_RDWR, Mode: unix.S_IFREG | 0o644}
+	k.creating++
 	answer, err := k.call(opCreate, k.dir.id, bytesOf(&in), []byte(name+"\x00"))
+	k.creating, k.created = k.creating-1, time.Now()
 	if err != nil {
 		return nil, err
 	}
