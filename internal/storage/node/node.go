@@ -202,7 +202,11 @@ func (n *Node) open() (err error) {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
 	// A killed process may leave a file whose name a power cut would still take. That file is about to get a state (S3).
-	if err := syncNames(n.fs); err != nil {
+	if err = syncNames(n.fs); errors.Is(err, atoll.ErrNoSpace) {
+		dropSlots(n.fs) // A file system that copies on write needs space even for this sync.
+		err = syncNames(n.fs)
+	}
+	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
 	loaded, err := readStates(n.fs)

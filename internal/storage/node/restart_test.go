@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
@@ -52,5 +53,21 @@ func TestUnsyncedFileAfterKill(t *testing.T) {
 	must(t, err)
 	if after.Length != 2 {
 		t.Errorf("the node acknowledged 2 blocks, and has %d after a power cut (%v)", after.Length, after.Grade)
+	}
+}
+
+// A disk that is too full to sync its directories gives up its ballast, and opens.
+func TestOpenWithoutSpaceForSync(t *testing.T) {
+	disk := hosttest.NewDisk(1)
+	must(t, Format(disk, Identity{Cluster: testCluster, Node: 1}))
+	f, err := disk.Create(ballastFile)
+	must(t, err)
+	must(t, f.Close())
+
+	full := host.NewFault(disk)
+	full.Inject(host.Rule{Ops: host.OpSyncDir, Path: segmentsDir, Times: 1, Err: atoll.ErrNoSpace})
+	openNode(t, full).Abort()
+	if files, err := disk.List(slotsDir); err != nil || len(files) > 0 {
+		t.Errorf("the disk still sets %v aside: %v", files, err)
 	}
 }
