@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // WriteFile replaces a file durably, readable by its owner only.
@@ -33,4 +34,9 @@ func SyncPath(path string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// CannotSync reports whether a directory's sync failed because the user may not read it, or its file system has no sync.
+func CannotSync(err error) bool {
+	return errors.Is(err, os.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EROFS)
 }

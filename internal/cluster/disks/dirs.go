@@ -82,7 +82,7 @@ func (KernelDirs) Probe(path string) {
 // Open implements Dirs.
 func (KernelDirs) Open(path string, create bool, reads *host.Reads) (Dir, error) {
 	if create {
-		if err := os.MkdirAll(path, 0o700); err != nil {
+		if err := host.MkdirDurably(path); err != nil {
 			return Dir{}, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
 		}
 	}

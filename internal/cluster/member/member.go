@@ -196,7 +196,7 @@ func OpenHome(ctx context.Context, cfg *Config) (h *Home, err error) {
 
 // lockHome makes the data directory if need be, and locks it.
 func lockHome(cfg *Config) (*Home, error) {
-	if err := os.MkdirAll(cfg.Data, 0o700); err != nil {
+	if err := host.MkdirDurably(cfg.Data); err != nil {
 		return nil, fmt.Errorf("data directory %s: %v: %w", cfg.Data, err, atoll.ErrInvalid)
 	}
 	fs, err := host.OpenDir(cfg.Data)

@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // directory keeps each object in a file. Subdirectories come and go with their files.
@@ -24,7 +25,8 @@ type directory struct {
 	limit *limiter
 	sync  func(*os.File) error // Tests replace sync to observe it.
 
-	identity atomic.Pointer[fs.FileInfo] // identity identifies the root, once it was seen.
+	identity   atomic.Pointer[fs.FileInfo] // identity identifies the root, once it was seen.
+	rootSynced atomic.Bool                 // rootSynced is set once the root's own name is durable.
 }
 
 func newDirectory(root string, rate int64) *directory {
@@ -57,6 +59,18 @@ func (d *directory) put(ctx context.Context, name string, data []byte) error {
 			return err
 		}
 	}
+	return d.syncRoot()
+}
+
+// syncRoot makes the root's name durable, whoever made the root.
+func (d *directory) syncRoot() error {
+	if d.rootSynced.Load() {
+		return nil
+	}
+	if err := d.syncDirectory(filepath.Dir(d.root)); err != nil && !host.CannotSync(err) {
+		return err
+	}
+	d.rootSynced.Store(true)
 	return nil
 }
 
@@ -94,7 +108,7 @@ func (d *directory) withParents(name string, create func() error) error {
 			return err
 		}
 		if err = os.Mkdir(d.root, 0o700); err == nil {
-			err = d.syncDirectory(filepath.Dir(d.root))
+			err = d.syncRoot()
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err

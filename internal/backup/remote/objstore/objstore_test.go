@@ -75,6 +75,31 @@ func TestDirectorySyncs(t *testing.T) {
 	})
 }
 
+// A root that exists may be one whose name was never synced. The first Put that succeeds has synced it.
+func TestDirectorySyncsExistingRoot(t *testing.T) {
+	root := t.TempDir()
+	store := open(t, objstore.Config{Address: root})
+	results := []error{syscall.EIO, nil}
+	objstore.WatchSyncs(store, func(f *os.File) (err error) {
+		if f.Name() != filepath.Dir(root) {
+			return nil
+		}
+		if len(results) == 0 {
+			return errors.New("the root's name is already durable")
+		}
+		err, results = results[0], results[1:]
+		return err
+	})
+	for i := range 3 {
+		if err := store.Put(t.Context(), "a", nil); (err != nil) != (i == 0) {
+			t.Errorf("put %d: %v", i, err)
+		}
+	}
+	if len(results) > 0 {
+		t.Error("the root's name was not synced")
+	}
+}
+
 func TestDirectoriesComeAndGo(t *testing.T) {
 	store := open(t, objstore.Config{Address: t.TempDir()})
 	objstore.WatchSyncs(store, func(*os.File) error { return nil })
