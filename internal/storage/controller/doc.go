@@ -29,7 +29,8 @@
 //     RepairAfter, not counting time in which no server ran; at once when it is
 //     removed, drained or reports errors; after ten seconds when the set has
 //     no redundancy left: one replica, or just the shards that its code needs. A set with fewer members than
-//     any medium wants gets one more, which must reach one of them. The most endangered set comes first. Never
+//     any medium wants gets one more, which must reach one of them. If some server cannot reach
+//     that node, new sets wait for a turn (growthPacer). The most endangered set comes first. Never
 //     are all members on their way out: the last goes when the others are in.
 //     The new member is as far from the others as can be (rack, host), then the
 //     one with least to do, most room and least in common with them.

@@ -34,10 +34,12 @@ type Media interface {
 func (c *Controller) repairing(ctx context.Context) {
 	s := &settler{c: c, tried: map[atoll.MediumID]time.Time{}}
 	var trend useTrend
+	var growth growthPacer
 	for {
 		changed := c.cat.Changed()
 		st := c.cat.State()
 		p := trend.filter(planRepair(st, time.Now(), c.repairAfter), time.Now())
+		p = growth.filter(p, st, time.Now())
 		if st.Restored != nil {
 			p = repairPlan{}
 		}
