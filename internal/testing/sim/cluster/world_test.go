@@ -113,9 +113,21 @@ func (w *world) collectGarbage() {
 			runtime.GC()
 		}
 		if ticks%120 == 0 { // The line shows progress, and where two runs of a seed part.
-			w.logf("%d events", w.lastEvent)
+			w.logf("%d events, %d copysets", w.lastEvent, w.judgeCopysets())
 		}
 	}
+}
+
+// judgeCopysets counts the copysets. They are never deleted, so a fault must not add them as fast as clients write.
+func (w *world) judgeCopysets() (count int) {
+	const limit = 1000
+	for _, m := range filter(w.machines, (*machine).serves) {
+		count = max(count, len(m.process.server.Nodes().State().Copysets))
+	}
+	if count > limit {
+		w.failf("the catalog has %d copysets, want at most %d", count, limit)
+	}
+	return count
 }
 
 // These marks begin the lines of a trace that the driver reads.
