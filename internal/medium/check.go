@@ -110,8 +110,8 @@ func (m *Medium) excuseFailedDisks(ctx context.Context, copies []stream.Copy) (e
 
 // Mend reads every copy of every segment where it lies, repairs what is damaged
 // from a good copy, and makes missing copies anew. The errors name what is not
-// whole afterwards, as ErrCorrupt, and the nodes that could not be asked, as
-// other kinds. Writes go on meanwhile.
+// whole afterwards, as ErrCorrupt. The nodes that could not be asked, and lost replicas that
+// the others can give back later, are errors of other kinds. Writes go on meanwhile.
 func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 	var sum stream.Mended
 	var bad []error
@@ -146,6 +146,9 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 				continue
 			} else if one != nil && one.Gone {
 				m.doubt(s, one.Node)
+				if m.repairable(s, len(errs)) {
+					err = fmt.Errorf("a damaged replica awaits repair from the others (%v): %w", err, atoll.ErrUnavailable)
+				}
 			}
 			if errors.Is(err, atoll.ErrCorrupt) {
 				meter.Found(err.Error())
@@ -157,6 +160,12 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 		bad = append(bad, fmt.Errorf("node %v: %d replicas not read, the first: %w", id, len(silent[id]), silent[id][0].Err))
 	}
 	return sum, bad
+}
+
+// repairable reports whether enough replicas or shards of a segment were read whole, if so many were not.
+func (m *Medium) repairable(s catalog.Sealed, failed int) bool {
+	members, err := m.opts.Nodes.Members(s.Seg)
+	return err == nil && len(members)-len(s.Unverified)-failed >= max(1, m.table.at(s.Seg.Ordinal).code().Data)
 }
 
 // mend reads every copy, or shard, of a segment and repairs it.

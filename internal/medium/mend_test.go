@@ -174,8 +174,12 @@ func TestMendNextOwner(t *testing.T) {
 		if err := c.Node(id).Delete(context.Background(), seg.Seg, k.m.Epoch()); err != nil {
 			t.Fatal(err)
 		}
-		if _, bad := k.m.Mend(context.Background()); !errors.Is(errors.Join(bad...), atoll.ErrCorrupt) {
-			t.Fatalf("the lost copy went unnoticed: %v", bad)
+		sum, bad := k.m.Mend(context.Background())
+		if len(bad) != 1 || sum.Damaged == 0 || sum.Repaired != 0 {
+			t.Fatalf("the lost copy went unnoticed: %+v %v", sum, bad)
+		}
+		if !errors.Is(bad[0], atoll.ErrUnavailable) || errors.Is(bad[0], atoll.ErrCorrupt) {
+			t.Errorf("two replicas are whole, but the damage counts as beyond repair: %v", bad)
 		}
 		if n := k.m.Stats().Unverified; n != 1 {
 			t.Errorf("%d copies are short", n)

@@ -80,6 +80,9 @@ func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse)
 		return api.WithHint(fmt.Errorf("%q: %d problems found: %w", name, len(r.Problems), atoll.ErrCorrupt), verifyHint)
 	case len(r.Problems) > 0:
 		return fmt.Errorf("%q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
+	case len(r.Unchecked) > 0 && r.DamagedBytes > r.RepairedBytes:
+		return api.WithHint(fmt.Errorf("%q: some damaged replicas are not repaired yet: %w", name, atoll.ErrUnavailable),
+			`verify again in a few minutes; "atoll status" shows what holds the repair up`)
 	case len(r.Unchecked) > 0:
 		return api.WithHint(fmt.Errorf("%q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)

@@ -29,7 +29,7 @@ func (m *Mended) Add(o Mended) {
 }
 
 // errGone marks a copy that is not there any more.
-var errGone = errors.New("left to the next primary")
+var errGone = errors.New("left for a later repair")
 
 // NotMended is an error of Mend: a copy that is not known to be whole.
 type NotMended struct {
