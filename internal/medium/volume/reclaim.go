@@ -99,6 +99,8 @@ type reclaimer struct {
 	sampled atomic.Int64 // The pool has counted this many bytes of reads and writes.
 	idle    idleCompaction
 
+	compactBackoff, recodeBackoff spaceBackoff
+
 	mu struct {
 		sync.Mutex
 		busy    []atoll.Ordinal // segments that are being compacted
@@ -114,7 +116,7 @@ func (r *reclaimer) init() {
 	r.idle.period, r.idle.settled.live = time.Now(), -1
 }
 
-// mayWarn returns true once a minute at most. On a full disk, compactions fail many times a second for hours.
+// mayWarn returns true once a minute at most. On a full disk, compactions may fail for hours.
 func (r *reclaimer) mayWarn() bool {
 	last, now := r.warned.Load(), time.Now().UnixNano()
 	return now-last >= int64(time.Minute) && r.warned.CompareAndSwap(last, now)
@@ -359,6 +361,9 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	if !hurry && v.pool.compacting.Load() == v { // The round takes these segments too, with fewer manifests.
 		return easyRest
 	}
+	if v.reclaim.compactBackoff.waits() {
+		return hardRest
+	}
 	begun := time.Now()
 	dead := s.dead()
 	if v.reclaim.short.Load() {
@@ -382,6 +387,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	}
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
 	v.reclaim.noteOutcome(victim.Ordinal, err)
+	v.reclaim.compactBackoff.note(err)
 	took := time.Since(begun)
 	switch {
 	case err != nil && ctx.Err() == nil:
