@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"runtime/metrics"
 	"runtime/pprof"
 	"testing"
 	"testing/cryptotest"
@@ -102,15 +103,27 @@ func TestOneSeed(t *testing.T) {
 	})
 }
 
+// heapLimit forces a collection in a run whose servers allocate much while its clients do little.
+const heapLimit = 6 << 30
+
+func heapBytes() uint64 {
+	sample := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
+
 // collectGarbage replaces the runtime's pacing, which depends on the real clock.
 func (w *world) collectGarbage() {
 	const workPerCollection = 1500 // A client's event, or half a second of a server, counts as one.
 	for collected, ticks := 0, 1; ; ticks++ {
 		time.Sleep(time.Second / 2)
-		if work := int(w.lastEvent) + ticks*len(w.machines); work > collected+workPerCollection {
+		if work := int(w.lastEvent) + ticks*len(w.machines); work > collected+workPerCollection || heapBytes() > heapLimit {
 			collected = work
 			synctest.Wait()
 			runtime.GC()
+			if live := heapBytes(); live > heapLimit/2 {
+				w.failf("the run keeps %d MiB in memory", live>>20)
+			}
 		}
 		if ticks%120 == 0 { // The line shows progress, and where two runs of a seed part.
 			w.logf("%d events, %d copysets", w.lastEvent, w.judgeCopysets())
