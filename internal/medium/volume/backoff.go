@@ -14,13 +14,14 @@ import (
 type spaceBackoff struct {
 	mu          sync.Mutex
 	first, last time.Time // The current series of failures began and last grew then.
+	mostFree    int64     // No failure of the series had more free space.
 }
 
 // backoffShare is the part of a series' length that the next attempt waits, up to easyRest.
 const backoffShare = 16
 
-// note takes the result of a compaction. A success ends the series.
-func (b *spaceBackoff) note(err error) {
+// note takes the result of a compaction, and the free space. A success ends the series.
+func (b *spaceBackoff) note(err error, free int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch now := time.Now(); {
@@ -28,15 +29,15 @@ func (b *spaceBackoff) note(err error) {
 		b.first, b.last = time.Time{}, time.Time{}
 	case !errors.Is(err, atoll.ErrNoSpace) || errors.Is(err, medium.ErrExpands):
 	case now.Sub(b.last) > 2*easyRest:
-		b.first, b.last = now, now
+		b.first, b.last, b.mostFree = now, now, free
 	default:
-		b.last = now
+		b.last, b.mostFree = now, max(b.mostFree, free)
 	}
 }
 
-// waits reports whether it is too early for the next attempt.
-func (b *spaceBackoff) waits() bool {
+// waits reports whether it is too early for the next attempt. New free space ends the pause.
+func (b *spaceBackoff) waits(free int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Since(b.last) < min(b.last.Sub(b.first)/backoffShare, easyRest)
+	return free <= b.mostFree && time.Since(b.last) < min(b.last.Sub(b.first)/backoffShare, easyRest)
 }

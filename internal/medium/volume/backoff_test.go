@@ -13,9 +13,9 @@ func TestCompactionBacksOffWithoutSpace(t *testing.T) {
 		var b spaceBackoff
 		attempts := func(length time.Duration) (n int) {
 			for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(hardRest) {
-				if !b.waits() {
+				if !b.waits(100) {
 					n++
-					b.note(atoll.ErrNoSpace)
+					b.note(atoll.ErrNoSpace, 100)
 				}
 			}
 			return n
@@ -26,7 +26,11 @@ func TestCompactionBacksOffWithoutSpace(t *testing.T) {
 		if n := attempts(time.Hour); n < 360 || n > 460 {
 			t.Errorf("%d attempts in an hour", n)
 		}
-		b.note(nil)
+		b.note(atoll.ErrNoSpace, 50)
+		if !b.waits(100) || b.waits(101) {
+			t.Error("the pause must end if, and only if, more is free than at any failure")
+		}
+		b.note(nil, 100)
 		if n := attempts(time.Second); n != 10 {
 			t.Errorf("%d attempts in the second after a success", n)
 		}

@@ -18,11 +18,12 @@ const lateBytes = 256 << 20
 // coded otherwise than the policy says are moved. It returns how long to rest: not at
 // all while there is more to do, since Options.Background holds it down beside users.
 func (v *Volume) recode(ctx context.Context) time.Duration {
-	if v.reclaim.recodeBackoff.waits() {
+	free := v.store.Room().Free
+	if v.reclaim.recodeBackoff.waits(free) {
 		return easyRest
 	}
 	did, err := v.recodeOnce(ctx)
-	v.reclaim.recodeBackoff.note(err)
+	v.reclaim.recodeBackoff.note(err, free)
 	switch {
 	case ctx.Err() != nil:
 	case errors.Is(err, atoll.ErrUnavailable), errors.Is(err, atoll.ErrNoSpace):

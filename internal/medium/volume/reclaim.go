@@ -158,7 +158,7 @@ func (s stock) dead() float64 {
 	return leastDead + (mostDead-leastDead)*min(max(s.soon, 0), 1)
 }
 
-// Reclaim has the volume look now for what to compact or encode, rested or not.
+// Reclaim has the volume look now for what to compact or encode, rested or not. Only a spaceBackoff still holds.
 func (v *Volume) Reclaim() {
 	v.reclaim.now.Store(true)
 	v.kickReclaim()
@@ -361,7 +361,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	if !hurry && v.pool.compacting.Load() == v { // The round takes these segments too, with fewer manifests.
 		return easyRest
 	}
-	if v.reclaim.compactBackoff.waits() {
+	if v.reclaim.compactBackoff.waits(s.Free) {
 		return hardRest
 	}
 	begun := time.Now()
@@ -387,7 +387,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	}
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
 	v.reclaim.noteOutcome(victim.Ordinal, err)
-	v.reclaim.compactBackoff.note(err)
+	v.reclaim.compactBackoff.note(err, s.Free)
 	took := time.Since(begun)
 	switch {
 	case err != nil && ctx.Err() == nil:
