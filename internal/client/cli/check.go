@@ -82,7 +82,7 @@ func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse)
 		return fmt.Errorf("%q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
 	case len(r.Unchecked) > 0 && r.DamagedBytes > r.RepairedBytes:
 		return api.WithHint(fmt.Errorf("%q: some damaged replicas are not repaired yet: %w", name, atoll.ErrUnavailable),
-			`verify again in a few minutes; "atoll status" shows what holds the repair up`)
+			`the primary repairs them in the background; "atoll status" shows when it is done`)
 	case len(r.Unchecked) > 0:
 		return api.WithHint(fmt.Errorf("%q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
