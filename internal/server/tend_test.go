@@ -112,6 +112,11 @@ func testDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 // opened opens a medium for a look at it, also one that is deleted.
 func opened(t *testing.T, s *Server, rec catalog.Medium, fn func(*mediaset.Handle)) {
 	t.Helper()
+	now, err := s.cat.Medium(t.Context(), rec.ID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec.State = now.State // An open with a record from before the deletion is refused.
 	o, err := s.volumes.Acquire(t.Context(), rec)
 	if err != nil {
 		t.Fatal(err)
