@@ -137,6 +137,7 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	older := segmentsOf(t, id, dir, s.dir)
 	run(t, "qemu-img", "convert", "-n", "-f", "raw", second, s.uri("disk")) // The contents stay the same, however much is lost.
 	s.kill()
+	controller.kill() // It is the primary if it opened the volume for upkeep during a restart of the other server.
 	for _, file := range segmentsOf(t, id, dir, s.dir) {
 		const firstOfLane = 256 << 10 // Only the lane for data gets larger segments here.
 		info, err := os.Stat(file)
@@ -144,6 +145,7 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 			must(t, os.Remove(file))
 		}
 	}
+	controller.start()
 	s.start()
 	eventually(t, "all nodes are up", func() bool {
 		return !slices.ContainsFunc(s.nodes(), func(n nodeJSON) bool { return !n.Up })
