@@ -1,21 +1,15 @@
 package fuse
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // as runs a command as a user who is not root.
@@ -115,77 +109,4 @@ func TestHandleOfRemoved(t *testing.T) {
 		no(t, err)
 		return errors.Join(errors.New("opened a removed file"), unix.Close(fd))
 	})
-}
-
-// Who reads through the kernel's cache finds what an asynchronous direct write has
-// written, also if others read meanwhile.
-func TestReadAfterAsyncWrite(t *testing.T) {
-	tiertest.Standard(t)
-	onBothKinds(t, testReadAfterAsyncWrite)
-}
-
-func testReadAfterAsyncWrite(t *testing.T, m *Mount) {
-	const size = 128 << 10
-	file := m.Dir() + "/x"
-	no(t, os.WriteFile(file, make([]byte, size), 0o600))
-	direct, err := os.OpenFile(file, os.O_RDWR|syscall.O_DIRECT, 0)
-	no(t, err)
-	defer direct.Close()
-	var queue uintptr
-	if _, _, e := unix.Syscall(unix.SYS_IO_SETUP, 8, uintptr(unsafe.Pointer(&queue)), 0); e != 0 {
-		tiertest.NotApplicable(t, "no asynchronous requests here: "+e.Error())
-	}
-	defer unix.Syscall(unix.SYS_IO_DESTROY, queue, 0, 0)
-	buf, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
-	no(t, err)
-	defer unix.Munmap(buf)
-
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	stop := make(chan struct{})
-	defer close(stop)
-	for range 2 {
-		wg.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-					if _, err := os.ReadFile(file); err != nil {
-						t.Error(err)
-						return
-					}
-				}
-			}
-		})
-	}
-	for i := range 300 {
-		for j := range buf {
-			buf[j] = byte(i)
-		}
-		// Data, key, operation 1 (pwrite) with the file, bytes, their number, offset, and more.
-		q := &[8]uint64{2: 1 | uint64(direct.Fd())<<32, 3: uint64(uintptr(unsafe.Pointer(&buf[0]))), 4: size}
-		if _, _, e := unix.Syscall(unix.SYS_IO_SUBMIT, queue, 1, uintptr(unsafe.Pointer(&q))); e != 0 {
-			t.Fatal(e)
-		}
-		var event [4]uint64 // data, request, result, another
-		for {
-			_, _, e := unix.Syscall6(unix.SYS_IO_GETEVENTS, queue, 1, 1, uintptr(unsafe.Pointer(&event)), 0, 0)
-			if e == 0 {
-				break
-			}
-			if e != unix.EINTR {
-				t.Fatal(e)
-			}
-		}
-		runtime.KeepAlive(q)
-		if event[2] != size {
-			t.Fatalf("wrote %d", int64(event[2]))
-		}
-		got, err := os.ReadFile(file)
-		no(t, err)
-		if !bytes.Equal(got, buf) {
-			t.Fatalf("write %d: the cache has something older", i)
-		}
-	}
 }

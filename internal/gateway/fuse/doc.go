@@ -3,9 +3,9 @@
 //
 // The primary answers all mounts of a file system, and decides on their locks. Their kernels
 // cache the names and attributes that nobody else is changing (readleases.go), and keep data while
-// the time of their file stays. Locks and appends need more than that (pages.go, appends.go). An
-// inode that loses its last name stays until the kernel forgets it. Rights are checked by the
-// kernel (default_permissions), ACLs included.
+// the time of their file stays. Locks, appends and direct writes need more than that (pages.go,
+// appends.go, directwrite.go). An inode that loses its last name stays until the kernel forgets it.
+// Rights are checked by the kernel (default_permissions), ACLs included.
 //
 // A relay saves round trips for what its kernel has just created (newfiles.go, newdirs.go, writebehind.go).
 //

@@ -299,7 +299,7 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 	mo := &gofuse.MountOptions{
 		MaxWrite:             maxTransfer,
 		MaxReadAhead:         maxTransfer,
-		MaxBackground:        128,
+		MaxBackground:        maxBackground,
 		EnableSymlinkCaching: true,
 		EnableAcl:            true,
 		ExtraCapabilities: gofuse.CAP_HANDLE_KILLPRIV_V2 | gofuse.CAP_DONT_MASK | gofuse.CAP_ASYNC_DIO |
@@ -682,6 +682,8 @@ type raw struct {
 	pages      *pageCache // pages is nil with the lease, and where nothing can change.
 	pageSize   int        // The kernel's pages have this many bytes.
 	directMaps bool       // The kernel can map files that bypass its cache.
+
+	waitingWrites atomic.Int32 // So many direct writes have yet to drop their pages (directwrite.go).
 
 	nfsExport bool // The mount has FlagNFSExport.
 

@@ -354,7 +354,7 @@ func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	if in.Fh&directFile == 0 || in.ReadFlags&gofuse.READ_LOCKOWNER == 0 { // Only direct reads name an owner.
+	if in.ReadFlags&gofuse.READ_LOCKOWNER == 0 { // Only direct reads name an owner.
 		r.pages.cached(in.NodeId)
 	}
 	read := r.c.Read
@@ -372,6 +372,9 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
+	if isDirectIO(in) && !writesDirectly(in) {
+		return r.writeDirectIO(in, data)
+	}
 	if !writesDirectly(in) {
 		r.pages.cached(in.NodeId)
 		return r.write(in, data)
@@ -404,11 +407,6 @@ func (r *raw) write(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 			}
 			return 0, status(err)
 		}
-	}
-	if in.Flags&syscall.O_DIRECT != 0 && !r.asks {
-		// Of asynchronous ones (io_submit) the kernel leaves in its cache what was read
-		// meanwhile. No page is locked for such a write, so this waits for reads only.
-		r.server.InodeNotify(in.NodeId, off, int64(n))
 	}
 	return uint32(n), gofuse.OK
 }

@@ -179,7 +179,7 @@ func (c *remote) dispatch(p []byte) error {
 		return nil
 	}
 	answered, turn := c.responder.raw.pages.arrived(p), c.early.next(early)
-	if usuallyQuick(p) && turn.due() {
+	if usuallyQuick(p) && !c.responder.raw.pages.needsNotice(p) && turn.due() {
 		c.requests.Add(1)
 		ran, err := c.watchdog.run(func() { turn.run(func() { handle(p) }) })
 		c.requests.Done()
