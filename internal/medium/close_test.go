@@ -20,9 +20,11 @@ func TestFailedCloseReleasesMedium(t *testing.T) {
 		if err := k.put(1, 7); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(2 * time.Second)
 		for _, id := range c.IDs() {
 			c.Kill(id)
 		}
+		k.m.NoteRecordSoon() // Only a close with something to write needs the nodes.
 		if err := k.m.Close(t.Context()); err == nil {
 			t.Fatal("closed without nodes")
 		}
@@ -33,6 +35,25 @@ func TestFailedCloseReleasesMedium(t *testing.T) {
 			t.Fatalf("head after a failed close: %+v, %v", h, err)
 		}
 		openToy(t, b, rec.ID).check(t, map[uint64]uint64{1: 7})
+	})
+}
+
+// A medium with nothing left to write closes without its nodes, and keeps what it has acknowledged.
+func TestIdleMediumClosesWithoutNodes(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		a := c.Owner("a")
+		rec := a.Create("toy", 64)
+		k := openToy(t, a, rec.ID)
+		must(t, k.put(1, 7))
+		time.Sleep(2 * time.Second) // The note that follows the first write is in the log by then.
+		for _, id := range c.IDs() {
+			c.Kill(id)
+		}
+		must(t, k.m.Close(t.Context()))
+		for _, id := range c.IDs() {
+			c.Restart(id)
+		}
+		openToy(t, c.Owner("b"), rec.ID).check(t, map[uint64]uint64{1: 7})
 	})
 }
 
