@@ -3,7 +3,6 @@ package volume
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -156,9 +155,6 @@ func runJobs(ctx context.Context, jobs []*job, hold func(context.Context) error)
 		j.end(ctx)
 	}
 	if err := firstError(jobs); err != nil {
-		for _, j := range jobs {
-			j.step(whole, ctx, j.disown)
-		}
 		return err
 	}
 	if err := ctx.Err(); err != nil && !jobs[0].logged {
@@ -213,8 +209,12 @@ func shutAndLog(ctx, caller context.Context, jobs []*job, hold func(context.Cont
 	if firstError(jobs) == nil {
 		each(jobs, func(j *job) { j.step(ctx, caller, j.log) })
 	}
+	failed := firstError(jobs) != nil
 	for _, j := range jobs {
 		if j.logged {
+			if failed { // The version begins as a deleted one, because the settler may commit it at once.
+				j.event.Flags = j.event.Flags&^medium.FlagProtected | medium.FlagDeleting
+			}
 			j.made = j.v.happen(&j.event, j.mark, j.target)
 		}
 		if !j.doubt {
@@ -419,24 +419,5 @@ func (j *job) end(ctx context.Context) {
 	select {
 	case j.v.hist.wake <- struct{}{}:
 	default:
-	}
-}
-
-// disown deletes what was made though another of the group failed.
-func (j *job) disown(ctx context.Context) {
-	if !j.logged || j.event.Target != 0 {
-		return
-	}
-	j.v.hist.mu.Lock()
-	for _, p := range j.v.hist.queue {
-		if p.v.Number == j.event.Number {
-			p.v.Flags = p.v.Flags&^medium.FlagProtected | medium.FlagDeleting
-			j.v.hist.mu.Unlock()
-			return
-		}
-	}
-	j.v.hist.mu.Unlock()
-	if err := j.v.deleteVersion(ctx, j.event.Number, true); err != nil && !errors.Is(err, atoll.ErrNotExist) {
-		j.v.log.WarnContext(ctx, "version of a failed group snapshot not deleted", "ver", j.event.Number, "err", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -48,6 +49,7 @@ func (s *testServer) group(strict catalog.MediumKind) (healthy []*Handle, last *
 		s.want(err, nil)
 		all = append(all, s.acquire(rec))
 	}
+	synctest.Wait() // A database's first sweep would otherwise wait for a freeze on a mutex, which stops the clock.
 	return all[:3:3], all[3]
 }
 
