@@ -43,7 +43,7 @@ func (v *Volume) DeleteVersions(ctx context.Context, numbers []uint64) error {
 	number := numbers[0]
 	err := v.store.Edit(ctx, func(s *medium.State) error {
 		for _, number = range numbers {
-			if err := markDeleted(s, number, false); err != nil {
+			if err := markDeleted(s, number); err != nil {
 				return err
 			}
 		}
@@ -56,19 +56,15 @@ func (v *Volume) DeleteVersions(ctx context.Context, numbers []uint64) error {
 	return v.serving(ctx, "delete a version of")
 }
 
-func (v *Volume) deleteVersion(ctx context.Context, number uint64, force bool) error {
-	return v.store.Edit(ctx, func(s *medium.State) error { return markDeleted(s, number, force) })
-}
-
-func markDeleted(s *medium.State, number uint64, force bool) error {
+func markDeleted(s *medium.State, number uint64) error {
 	p := s.Find(number)
 	switch {
 	case p == nil || p.Flags&medium.FlagDeleting != 0:
 		return atoll.ErrNotExist
-	case p.Flags&medium.FlagProtected != 0 && !force:
+	case p.Flags&medium.FlagProtected != 0:
 		return fmt.Errorf("it is protected: %w", atoll.ErrBusy)
 	}
-	p.Flags = p.Flags&^medium.FlagProtected | medium.FlagDeleting
+	p.Flags |= medium.FlagDeleting
 	if s.Release == number {
 		s.Release = 0
 	}
