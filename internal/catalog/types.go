@@ -465,6 +465,8 @@ type Sealed struct {
 	Length     atoll.BlockNo   `json:"len"`
 	Unverified []atoll.NodeID  `json:"unv,omitempty"` // copies not known to be whole
 	Salt       crypt.Salt      `json:"salt,omitempty"`
+	// Coded is set only in lists that come from a manifest. A head lists no coded segment.
+	Coded bool `json:"-"`
 }
 
 // BlockRef points at bytes in a medium's log.

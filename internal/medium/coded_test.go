@@ -373,3 +373,25 @@ func TestCodedReaders(t *testing.T) {
 		must(t, errors.Join(k.m.Close(ctx), b.m.Close(ctx)))
 	})
 }
+
+func TestRecordedSegmentsSayWhichAreCoded(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("one")
+		b := codedBook(t, o, "book", 2, 1)
+		putMany(t, b, 200, 0, 400)
+		b.encodeAll(t)
+		must(t, b.m.Close(t.Context()))
+		recorded, err := medium.RecordedSegments(t.Context(), o.Options(), b.m.Info().ID)
+		must(t, err)
+		kinds := map[bool]int{}
+		for _, s := range recorded {
+			if _, coded, err := o.Nodes.ShapeOf(t.Context(), s.Seg); err != nil || coded != s.Coded {
+				t.Errorf("segment %v is coded: %v, recorded as coded: %v (%v)", s.Seg, coded, s.Coded, err)
+			}
+			kinds[s.Coded]++
+		}
+		if len(kinds) != 2 {
+			t.Errorf("segments by whether they are coded: %v", kinds)
+		}
+	})
+}

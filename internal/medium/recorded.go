@@ -47,7 +47,7 @@ func RecordedSegments(ctx context.Context, opts Options, id atoll.MediumID) ([]c
 		}
 		s := catalog.Sealed{Seg: atoll.SegmentID{Medium: id, Ordinal: o, Copyset: e.Copyset}, Lane: e.Lane, Length: e.Length, Unverified: e.Unverified}
 		if e.Code.Data != 0 {
-			s.Length = e.shape().Length()
+			s.Length, s.Coded = e.shape().Length(), true
 		}
 		sealed = append(sealed, s)
 	}

@@ -134,6 +134,15 @@ func (c *Cluster) Report(id atoll.NodeID, r catalog.NodeReport) {
 	c.must("report node", c.admin.ReportNode(context.Background(), c.session, id, r))
 }
 
+// MarkReverted records in the catalog that a node's disk went back in time.
+func (c *Cluster) MarkReverted(id atoll.NodeID) {
+	counter, err := c.admin.ReadCounter(context.Background(), id)
+	c.must("read counter", err)
+	counter.Reverted = true
+	_, err = c.admin.PutCounter(context.Background(), c.session, id, counter.Counter)
+	c.must("write counter", err)
+}
+
 func (c *Cluster) start(m *member) {
 	n, err := node.Open(node.Options{FS: m.disk.Load(), Cluster: c.id, Node: m.id, NoPrewrite: true, Limit: c.limit, Log: c.log})
 	c.must("open node", err)

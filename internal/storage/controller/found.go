@@ -147,7 +147,10 @@ func foundMembers(before []atoll.NodeID, segs []FoundSegment, listed func(atoll.
 	count := map[atoll.NodeID]int{}
 	for _, s := range segs {
 		for _, id := range s.Holders {
-			count[id]++
+			// A shard counts only for a member at its position. Others with shards have lost theirs in placeShards.
+			if s.heldAt(id, slices.Index(members, id)) {
+				count[id]++
+			}
 		}
 	}
 	for _, node := range mostFirst(count) {

@@ -31,3 +31,18 @@ func TestRestoreFindsSuccessorsOfRemovedMember(t *testing.T) {
 		}
 	}
 }
+
+// Node 4 went back to a time when it had the position of node 1, and node 3 has evicted its shard since the backup.
+func TestShardOfAnotherPositionMakesNoMember(t *testing.T) {
+	st := &catalog.State{
+		Nodes:    map[atoll.NodeID]catalog.Node{1: {ID: 1}, 3: {ID: 3}, 4: {ID: 4}},
+		Copysets: map[atoll.CopysetID]catalog.Copyset{1: {ID: 1, Nodes: []atoll.NodeID{3, 1}, Version: 1, Data: 1}},
+	}
+	seg := FoundSegment{
+		ID: atoll.SegmentID{Medium: 7, Ordinal: 1, Copyset: 1}, Holders: []atoll.NodeID{1, 4},
+		Code: catalog.Code{Data: 1, Parity: 1}, Places: map[atoll.NodeID]int{1: 1, 4: 1},
+	}
+	if sets := FoundSets(st, nil, []FoundSegment{seg}, func(atoll.NodeID) bool { return true }); len(sets) > 0 {
+		t.Errorf("the members changed to %v", sets[0].Nodes)
+	}
+}

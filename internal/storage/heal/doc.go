@@ -36,14 +36,16 @@
 //	H7  Of a coded segment a node has the shard of its place in the copyset, and a
 //	    new member takes the place of the old one. A shard of another place, from
 //	    an earlier or given up move, is evicted first: the member in that place was
-//	    read back when it got it (H4).
+//	    read back when it got it (H4). A member that holds such a shard after going back in
+//	    time evicts it when the others suffice to rebuild its own. Until the member is
+//	    current (H9), readers check which shard it holds.
 //	H8  Where the members differ even so, the medium's head and manifest decide
 //	    instead of H1 and H2 (medium M2, M6). A segment that they say is dropped
 //	    does not count. For one that they say is sealed, the new member needs a
 //	    copy of that length, whatever the staying members hold.
 //	H9  A member gets each segment that a head or manifest records as sealed in its
 //	    copysets, unless it is listed as unverified there. A node that went back in time counts
-//	    as current once it has them all, and doubts no unsealed segment. Nothing is deleted for that.
+//	    as current once it has them all, and doubts no unsealed segment. Only H7 deletes for that.
 //
 // The package does not choose nodes, and is not in the data path.
 package heal

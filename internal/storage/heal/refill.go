@@ -172,6 +172,9 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 	}
 	recorded, err := r.h.opts.Sealed(ctx, head.Medium)
 	brokenElsewhere := (lost || damaged) && head.Manifest != nil && !r.isMember(head.Manifest.Seg)
+	if err != nil && !lost && !damaged && r.mayHoldMisplaced() && !errors.Is(err, atoll.ErrCorrupt) && !errors.Is(err, atoll.ErrNotExist) {
+		return err
+	}
 	if err != nil && (!r.node.Reverted() || brokenElsewhere) {
 		return nil // Nothing shows that this node is the cause.
 	}
@@ -219,6 +222,12 @@ func (r *refiller) mayHold(head catalog.Head) bool {
 	}) || head.Manifest != nil && r.isMember(head.Manifest.Seg)
 }
 
+// mayHoldMisplaced reports whether the node's shards have yet to be checked after a reconciliation (H7).
+func (r *refiller) mayHoldMisplaced() bool {
+	st := r.h.opts.Catalog.State()
+	return len(st.Codes) > 0 && st.Nodes[r.id].Counter.Complete < st.Generation
+}
+
 func (r *refiller) isMember(seg atoll.SegmentID) bool {
 	return slices.Contains(r.h.opts.Catalog.State().CopysetOf(seg).Nodes, r.id)
 }
@@ -244,6 +253,12 @@ func (r *refiller) lacks(ctx context.Context, s catalog.Sealed) (bool, error) {
 	own, there, err := stream.ReplicaOn(ctx, r.node, s.Seg)
 	if there && !own.Sealed {
 		r.node.Trust(s.Seg)
+	}
+	if s.Coded && there && own.Length > 0 {
+		// The scrub repairs a damaged header.
+		if misplaced, err := r.h.opts.Nodes.HasMisplacedShard(ctx, s.Seg, r.id); misplaced || err != nil && !errors.Is(err, atoll.ErrCorrupt) {
+			return misplaced, err
+		}
 	}
 	return !slices.Contains(s.Unverified, r.id) && (!there || !own.Sealed && own.Length < s.Length), err
 }
@@ -276,7 +291,13 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 	}
 	r.reportCopying(ctx, s.Seg.Medium)
 	start := time.Now()
-	err := r.h.opts.Nodes.Replicate(qos.WithPacer(ctx, r.pacer), s, max(epoch, fenced), from, r.id)
+	ctx = qos.WithPacer(ctx, r.pacer)
+	err := r.h.opts.Nodes.Replicate(ctx, s, max(epoch, fenced), from, r.id)
+	if errors.Is(err, atoll.ErrExist) && r.mayReplace(ctx, s.Seg) {
+		if err = r.node.Evict(ctx, s.Seg); err == nil {
+			err = r.h.opts.Nodes.Replicate(ctx, s, max(epoch, r.node.FencedAt(s.Seg)), from, r.id)
+		}
+	}
 	if err != nil {
 		r.h.opts.Metrics.copied(0, time.Since(start))
 		return err
@@ -284,6 +305,15 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 	r.h.opts.Metrics.copied(s.Length.Bytes(), time.Since(start))
 	r.h.log.InfoContext(ctx, "absent replica created", "seg", s.Seg, "node", r.id)
 	return nil
+}
+
+// mayReplace reports whether the node holds a misplaced shard that no repair needs (H7).
+func (r *refiller) mayReplace(ctx context.Context, seg atoll.SegmentID) bool {
+	if !r.h.opts.Nodes.CanRebuild(ctx, seg, r.id) {
+		return false
+	}
+	misplaced, _ := r.h.opts.Nodes.HasMisplacedShard(ctx, seg, r.id)
+	return misplaced && r.h.opts.Catalog.State().Restored == nil
 }
 
 // report sets what the node's reports say that it lacks.

@@ -156,7 +156,11 @@ func (n *Nodes) suspected(p *peer) bool {
 
 // readShard reads from one shard, and has it repaired when it is damaged.
 func (n *Nodes) readShard(ctx context.Context, p *peer, r *codedReader, shard int, at atoll.BlockNo, dst []byte, sums []uint32) error {
-	if err := n.readPeer(ctx, p, r.seg, r.shape, at, dst, sums); err != nil {
+	err := r.confirmShard(ctx, p, shard)
+	if err == nil {
+		err = n.readPeer(ctx, p, r.seg, r.shape, at, dst, sums)
+	}
+	if err != nil {
 		return fmt.Errorf("node %v, shard %d: %w", p.id, shard, err)
 	}
 	return nil

@@ -118,7 +118,7 @@ func (n *Nodes) mender(ctx context.Context, seg atoll.SegmentID, s segment.Shape
 		if bad != nil {
 			continue
 		}
-		if got, i, ok, bad := segment.ParseShard(h); bad != nil || !ok || got != s || i != k {
+		if got, i, ok, bad := segment.ParseShard(h); bad != nil || !ok || got != s || i != k && s.Data > 1 { // All shards of a code 1+M are equal.
 			err = fmt.Errorf("node %v has shard %d of %+v, not %d of %+v: %w", id, i, got, k, s, atoll.ErrCorrupt)
 			continue
 		}
@@ -147,8 +147,11 @@ func headerAt(ctx context.Context, node wire.Node, seg atoll.SegmentID, at atoll
 // when all is read back.
 func (m *mender) own(ctx context.Context) error {
 	h, err := headerAt(ctx, m.node, m.seg, 0)
-	if err != nil {
+	if errors.Is(err, atoll.ErrCorrupt) {
 		return nil
+	}
+	if err != nil {
+		return err
 	}
 	if _, k, coded, err := segment.ParseShard(h); err == nil && (!coded || k != m.shard) {
 		return fmt.Errorf("the node has shard %d of it: %w", k, atoll.ErrExist)
