@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/health"
 )
 
@@ -35,7 +37,7 @@ func (w *world) addWebhook() (check func()) {
 	return func() {
 		w.within(w.plan.recovery, "every alert ends", func() error {
 			for _, m := range fired {
-				if !resolved[m.ID] {
+				if !resolved[m.ID] && !w.stillHasFewHosts(m.Problem) {
 					return fmt.Errorf("%q still fires", m.Text)
 				}
 			}
@@ -45,4 +47,13 @@ func (w *world) addWebhook() (check func()) {
 			w.covered("webhook")
 		}
 	}
+}
+
+// stillHasFewHosts reports whether a problem is the note about too few hosts, and status still lists it. No fault causes that one.
+func (w *world) stillHasFewHosts(p catalog.Problem) bool {
+	if p.Code != "few-hosts" {
+		return false
+	}
+	status, err := ask(w, w.api().Cluster.GetStatus, &atollv1.GetStatusRequest{})
+	return err == nil && slices.ContainsFunc(status.Problems, func(q *atollv1.Problem) bool { return q.Code == p.Code && q.Object == p.Object })
 }
