@@ -99,7 +99,27 @@ func (w *world) verifyAfterReadErrors() (err error) {
 			err = errors.Join(err, verify(w, m))
 		}
 	}
+	if strings.Contains(status, "the removed medium") {
+		err = errors.Join(err, w.verifyRemoved())
+	}
 	return err
+}
+
+// verifyRemoved verifies the media in the trash and those that stay for clones, as "atoll verify" does.
+func (w *world) verifyRemoved() error {
+	status, err := ask(w, w.api().Cluster.GetStatus, &atollv1.GetStatusRequest{})
+	trash, trashErr := ask(w, w.api().Trash.ListTrash, &atollv1.ListTrashRequest{})
+	var ids []string
+	for _, kept := range status.GetKept() {
+		ids = append(ids, kept.Id)
+	}
+	for _, entry := range trash.GetEntries() {
+		ids = append(ids, entry.Id)
+	}
+	for _, id := range ids {
+		err = errors.Join(err, errorOf(call(w, w.api().Volumes.CheckVolume, &atollv1.CheckVolumeRequest{Id: id, ReadAll: true})))
+	}
+	return errors.Join(err, trashErr)
 }
 
 func (m *medium) mustRead(name string) (values []int64) {
