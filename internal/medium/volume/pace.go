@@ -131,7 +131,7 @@ type hope struct {
 
 // more reports whether an append that failed with err should be tried again: while
 // reclaim gets on, and for a moment after that in any case, as a node that refused is avoided for one.
-// That moment is not granted again before a write has succeeded.
+// That moment is not granted again before a write has succeeded, nor beyond spaceWait.
 func (h *hope) more(v *Volume, err error) bool {
 	if !errors.Is(err, atoll.ErrNoSpace) {
 		return false
@@ -142,7 +142,10 @@ func (h *hope) more(v *Volume, err error) bool {
 	}
 	if now.Sub(h.since) > spaceWait {
 		v.admission.timedOut.Store(now.UnixNano())
-	} else if !v.opensWithoutSpace(now) && v.pool.coming(v.ctx, v).covers(1) {
+		v.admission.exhausted.Store(true)
+		return false
+	}
+	if !v.opensWithoutSpace(now) && v.pool.coming(v.ctx, v).covers(1) {
 		h.coming = now
 		return true
 	}

@@ -53,3 +53,11 @@ func TestCompactionsFitIntoReserve(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitForSpaceEndsAtItsLimit(t *testing.T) {
+	now := time.Now()
+	h := hope{since: now.Add(-spaceWait - time.Second), coming: now} // Space has seemed to be on its way all the time.
+	if h.more(&Volume{}, atoll.ErrNoSpace) {
+		t.Errorf("a write waits for more than %v", spaceWait)
+	}
+}

@@ -98,7 +98,7 @@ func (n *Node) roomFor(size int64, l limit) error {
 	}
 	if !sp.fits(size, l) {
 		return fmt.Errorf("disk of node %v: %d MiB more than the %d of %d in use would pass %s: %w",
-			n.id.Node, size>>20, (sp.total-sp.free)>>20, sp.total>>20, l.name, atoll.ErrNoSpace)
+			n.id.Node, max(size, 0)>>20, (sp.total-sp.free)>>20, sp.total>>20, l.name, atoll.ErrNoSpace)
 	}
 	return nil
 }
