@@ -222,10 +222,11 @@ func (r *refiller) mayHold(head catalog.Head) bool {
 	}) || head.Manifest != nil && r.isMember(head.Manifest.Seg)
 }
 
-// mayHoldMisplaced reports whether the node's shards have yet to be checked after a reconciliation (H7).
+// mayHoldMisplaced reports whether the node's shards have yet to be checked after a revert or a reconciliation (H7).
 func (r *refiller) mayHoldMisplaced() bool {
 	st := r.h.opts.Catalog.State()
-	return len(st.Codes) > 0 && st.Nodes[r.id].Counter.Complete < st.Generation
+	counter := st.Nodes[r.id].Counter
+	return len(st.Codes) > 0 && (counter.Reverted || counter.Complete < st.Generation)
 }
 
 func (r *refiller) isMember(seg atoll.SegmentID) bool {

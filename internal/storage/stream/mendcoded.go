@@ -146,7 +146,7 @@ func headerAt(ctx context.Context, node wire.Node, seg atoll.SegmentID, at atoll
 // time when it had or was to have another place in the copyset. Damage is found
 // when all is read back.
 func (m *mender) own(ctx context.Context) error {
-	h, err := headerAt(ctx, m.node, m.seg, 0)
+	h, err := shardHeader(ctx, m.node, m.seg)
 	if errors.Is(err, atoll.ErrCorrupt) {
 		return nil
 	}
@@ -309,7 +309,7 @@ func (n *Nodes) mendShard(ctx context.Context, c Coded, epoch atoll.Epoch, shard
 		return sum, err
 	}
 	sum.Checked = int64(v.Blocks)
-	if h, bad := headerAt(ctx, node, c.Seg, 0); bad == nil {
+	if h, bad := shardHeader(ctx, node, c.Seg); bad == nil {
 		if s, i, ok, bad := segment.ParseShard(h); !ok || bad != nil || s != c.Shape || i != shard {
 			return sum, fmt.Errorf("it has shard %d of %+v instead of %d of %+v: %w", i, s, shard, c.Shape, atoll.ErrCorrupt)
 		}

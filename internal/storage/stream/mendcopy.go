@@ -105,6 +105,9 @@ func (n *Nodes) mendRuns(ctx context.Context, seg atoll.SegmentID, members []ato
 		return err
 	}
 	m, err := n.mender(ctx, seg, shape, slices.Index(ids, id), id)
+	if err == nil { // A repair must not mix two shards.
+		err = m.own(ctx)
+	}
 	if err != nil {
 		return err
 	}

@@ -8,12 +8,24 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // A node may leave a copyset and join it again at another position. If its disk or the catalog then goes back in time,
 // it holds a misplaced shard: one with valid checksums that belongs to another position.
 
-// shardOn reads which shard of a coded segment a node holds. Each header says so; the second serves if the first is damaged.
+// shardHeader returns a header that says which shard a node holds: the first, or the second if that one is damaged.
+func shardHeader(ctx context.Context, node wire.Node, seg atoll.SegmentID) (segment.Header, error) {
+	h, err := headerAt(ctx, node, seg, 0)
+	if errors.Is(err, atoll.ErrCorrupt) {
+		if second, bad := headerAt(ctx, node, seg, segment.ShardBatch+1); bad == nil {
+			return second, nil
+		}
+	}
+	return h, err
+}
+
+// shardOn reads which shard of a coded segment a node holds.
 func (n *Nodes) shardOn(ctx context.Context, seg atoll.SegmentID, id atoll.NodeID) (s segment.Shape, shard int, err error) {
 	node, err := n.Node(id)
 	if err != nil {
@@ -21,12 +33,7 @@ func (n *Nodes) shardOn(ctx context.Context, seg atoll.SegmentID, id atoll.NodeI
 	}
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
-	h, err := headerAt(ctx, node, seg, 0)
-	if errors.Is(err, atoll.ErrCorrupt) {
-		if second, bad := headerAt(ctx, node, seg, segment.ShardBatch+1); bad == nil {
-			h, err = second, nil
-		}
-	}
+	h, err := shardHeader(ctx, node, seg)
 	if err != nil {
 		return s, 0, err
 	}
