@@ -228,18 +228,51 @@ func (c *Client) inGrace() bool {
 // noteAbsentMounts keeps the next opening from waiting long for mounts that this one lost before a time, since their
 // machines are the ones at fault.
 func (f *FS) noteAbsentMounts(before time.Time) {
+	f.shortenGrace(func(c *Client) bool { return c.isAbsent() && c.session.crashed.Load() <= before.UnixNano() })
+}
+
+// noteMissingMounts does the same for the mounts that have been paused, or awaited after a crash, since before a time.
+func (f *FS) noteMissingMounts(before time.Time) {
+	f.locks.mu.Lock()
+	paused := slices.DeleteFunc(f.parked(), func(c *Client) bool { return c.session.parked.After(before) })
+	f.locks.mu.Unlock()
+	missing := func(c *Client) bool {
+		if c.session == nil || !c.session.remote.Load() || c.session.heard.Load() > before.UnixNano() {
+			return false
+		}
+		crashed := c.session.crashed.Load()
+		return slices.Contains(paused, c) || crashed != 0 && crashed <= before.UnixNano() && !c.Recovering()
+	}
+	if slices.ContainsFunc(f.clients.all(), missing) {
+		f.shortenGrace(missing)
+	}
+}
+
+// shortenGrace records that the next opening owes some sessions only the short grace period.
+func (f *FS) shortenGrace(due func(*Client) bool) {
 	r, changed := &f.recoveries, false
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.list {
-		absent := c.isAbsent() && c.session.crashed.Load() <= before.UnixNano()
-		if absent && c.session.remote.Swap(false) {
+		if due(c) && c.session.remote.Swap(false) {
 			changed = true
 		}
 	}
 	if changed && f.Serves() && f.index.Prepared() {
 		_ = f.storeRecoveries(nil) // An error means that the file system has failed.
 	}
+}
+
+// restoreGrace gives the long grace period back to a remote mount that has returned, before it makes changes.
+func (c *Client) restoreGrace() error {
+	f, s, r := c.f, c.session, &c.f.recoveries
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c.NoteHeard(time.Now())
+	if s.disconnect == nil || !slices.Contains(r.list, c) || !f.index.Prepared() || s.remote.Swap(true) {
+		return nil
+	}
+	return f.storeRecoveries(nil)
 }
 
 // isAbsent reports whether this opening has lost the connection of the client's mount, and it has not come back.
@@ -661,6 +694,9 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 		return err
 	}
 	if err := c.adopt(p, o, recall); err != nil {
+		return err
+	}
+	if err := c.restoreGrace(); err != nil {
 		return err
 	}
 	before := c.sortedHolds()

@@ -195,6 +195,24 @@ func TestLongGracePeriod(t *testing.T) {
 			crash(r, c)
 		}
 	}
+	pausedFor := func(d time.Duration, resume bool) func(*reopened, *Client) {
+		return func(r *reopened, c *Client) {
+			c.Suspend()
+			id, _, err := c.ParkRecoverable(nil)
+			no(t, err)
+			c.session.parked = time.Now().Add(time.Minute - d)
+			if r.expireSessions(time.Now().Add(time.Minute)); resume {
+				_, _, err = r.Resume(id, remote, func() {})
+				no(t, err)
+			}
+			crash(r, c)
+		}
+	}
+	awaitedInVain := func(r *reopened, c *Client) {
+		crash(r, c)
+		r.expireSessions(time.Now().Add(time.Minute))
+		r.crash(Options{Medium: 7, Epoch: 3})
+	}
 	for what, c := range map[string]struct {
 		first, then ClientOptions
 		fault       func(*reopened, *Client)
@@ -204,6 +222,10 @@ func TestLongGracePeriod(t *testing.T) {
 		"a mount that has become local":  {remote, local, crash, false},
 		"a crash after a short absence":  {remote, remote, absentFor(0), true},
 		"a crash after a long absence":   {remote, remote, absentFor(2 * atoll.MountGrace), false},
+		"a crash after a short pause":    {remote, remote, pausedFor(2*atoll.MountGrace, false), true},
+		"a crash after a long pause":     {remote, remote, pausedFor(2*atoll.LiveMountGrace, false), false},
+		"a crash right after a return":   {remote, remote, pausedFor(2*atoll.LiveMountGrace, true), true},
+		"a second crash much later":      {remote, remote, awaitedInVain, false},
 		"a second crash":                 {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.crash(Options{Medium: 7, Epoch: 3}) }, true},
 		"a stop after a crash":           {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.reopen(Options{Medium: 7, Epoch: 3}) }, true},
 		"a move after the mount's death": {remote, remote, func(r *reopened, c *Client) { c.Abandon(); r.reopen(Options{Medium: 7, Epoch: 2}) }, false},

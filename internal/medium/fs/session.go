@@ -314,6 +314,10 @@ func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, misse
 	f.recoveries.mu.Lock()
 	s.disconnect = o.Session.Disconnect
 	f.recoveries.mu.Unlock()
+	if err := c.restoreGrace(); err != nil {
+		c.Close()
+		return nil, nil, err
+	}
 	s.recall.Store(&recall)
 	s.mu.Lock()
 	s.notify = o.Notify
@@ -414,6 +418,9 @@ func (f *FS) expireSessions(now time.Time) {
 	})
 	if served > atoll.MountGrace && slices.ContainsFunc(f.clients.all(), (*Client).isAbsent) {
 		f.noteAbsentMounts(now.Add(-atoll.MountGrace))
+	}
+	if served > atoll.LiveMountGrace {
+		f.noteMissingMounts(now.Add(-atoll.LiveMountGrace))
 	}
 }
 
