@@ -74,7 +74,8 @@ func (rt *Router) leave(ctx context.Context, h *mediaset.Handle, to *catalog.Pro
 	defer cancel()
 	rec, self := h.Medium().Info(), rt.session().Process()
 	var err error
-	if self.Reaches(to.API) && rec.State == catalog.MediumLive {
+	// One broken port rules a move out, since the probes of the other may not have failed yet.
+	if self.Reaches(to.API) && self.Reaches(to.Wire) && rec.State == catalog.MediumLive {
 		_, err = rt.Move(ctx, rec, *to, true)
 	} else { // The medium's clients find the better server through PlaceOf.
 		err = rt.volumes.HandOver(ctx, rec, atoll.UUID{}, true)
