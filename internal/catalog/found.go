@@ -109,7 +109,7 @@ func (c *Catalog) PutEarlierHead(ctx context.Context, h Head) error {
 func (c *Catalog) putFoundHead(ctx context.Context, h Head, merge func(found, old Head) Head) error {
 	ctx, done := bound(ctx)
 	defer done()
-	h.Process, h.SoleWriter, h.Keys, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0
+	h.Process, h.SoleWriter, h.Keys, h.Kept, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0, 0
 	h.Summary = nil
 	for range maxRaces {
 		got, err := c.read(ctx, headKey(h.Medium))

@@ -135,14 +135,14 @@ func TestFoundHeadAccountsForUnwrittenSegments(t *testing.T) {
 		seg := func(o atoll.Ordinal) atoll.SegmentID { return atoll.SegmentID{Medium: m.ID, Ordinal: o, Copyset: 1} }
 		backup := Head{Medium: m.ID, Next: 7, Abandoned: []OrdinalRange{{2, 3}}, Dropped: []atoll.SegmentID{seg(4)},
 			Sealed: []Sealed{{Seg: seg(5), Length: 1}}, Unsealed: []Unsealed{{Seg: seg(1)}, {Seg: seg(6)}}}
-		found := Head{Medium: m.ID, Next: 3, Sealed: []Sealed{{Seg: seg(1), Length: 9}}, Dropped: []atoll.SegmentID{seg(2)}}
+		found := Head{Medium: m.ID, Kept: 1, Next: 3, Sealed: []Sealed{{Seg: seg(1), Length: 9}}, Dropped: []atoll.SegmentID{seg(2)}}
 		for _, h := range []Head{backup, found, found} {
 			if err := c.PutFoundHead(ctx, h); err != nil {
 				t.Fatal(err)
 			}
 		}
 		h := must(c.Head(ctx, m.ID))(t)
-		if h.Next != 7 || len(h.Sealed) != 2 || !slices.Equal(h.Unsealed, backup.Unsealed[1:]) ||
+		if h.Kept != 0 || h.Next != 7 || len(h.Sealed) != 2 || !slices.Equal(h.Unsealed, backup.Unsealed[1:]) ||
 			!slices.Equal(h.Dropped, []atoll.SegmentID{seg(2), seg(4)}) || !slices.Equal(h.Abandoned, []OrdinalRange{{3, 3}}) {
 			t.Errorf("the head is %+v", h)
 		}

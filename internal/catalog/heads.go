@@ -118,6 +118,9 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 	if !h.Clean || h.Since == 0 {
 		h.Since = h.Epoch
 	}
+	if h.Kept == 0 {
+		h.Kept = h.Epoch
+	}
 	h.Clean, h.Keys, h.Summary = false, nil, nil
 	w := c.mark()
 	t := Txn{

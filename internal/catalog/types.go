@@ -490,6 +490,9 @@ type Head struct {
 	// Since is the epoch from which on every owner had it from one that left it clean:
 	// what one of them acknowledged, even from memory, is there. 0: not known.
 	Since atoll.Epoch `json:"since,omitempty"`
+	// Kept is an epoch since which the head has not been rebuilt from the nodes; 0 if none is known. A program that does not
+	// know the field drops it when it acquires the medium, and the next acquisition starts anew.
+	Kept atoll.Epoch `json:"kept,omitempty"`
 	// SoleWriter is the only client that has changed a volume since a moment when all its writes
 	// were durable; zero if there is none. A program that does not know the field drops it when it
 	// acquires the medium, and so voids it.

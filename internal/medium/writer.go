@@ -31,3 +31,6 @@ func (m *Medium) LeaveKeyCount(keys int64) { m.own.keys.Store(&keys) }
 
 // LeaveSummary has a clean Close store catalog.Head.Summary.
 func (m *Medium) LeaveSummary(s catalog.Summary) { m.own.summary.Store(&s) }
+
+// HeadKeptSince returns an epoch since which the medium's head has not been rebuilt.
+func (m *Medium) HeadKeptSince() atoll.Epoch { return m.own.head().Kept }

@@ -36,6 +36,8 @@ type Options struct {
 	// Medium and Epoch name this opening of a working state, Medium and Version a version. The
 	// epoch rises by one from each owner to the next. Without them no mount resumes after a Close.
 	Medium, Epoch, Version uint64
+	// KeptSince, unless 0, is an epoch since which the medium's head has not been rebuilt.
+	KeptSince uint64
 	// Restored says that this is not the first opening in its epoch.
 	Restored bool
 	// ServesFor returns what remains of the primary's lease. Nil stands for no limit.

@@ -128,6 +128,7 @@ func TestSessionOfAnotherState(t *testing.T) {
 	for what, next := range map[string]func(){
 		"an owner in between": func() { no(t, r.Close(t.Context())); r.openAsRelease(); r.open(Options{Medium: 7, Epoch: 3}) },
 		"a rebuilt head":      func() { r.reopen(Options{Medium: 7, Epoch: 1025}) },
+		"a head rebuilt anew": func() { r.reopen(Options{Medium: 7, Epoch: 5000, KeptSince: 1026}) },
 		"a clone":             func() { r.reopen(Options{Medium: 8, Epoch: 2}) },
 		"a restore":           func() { r.reopen(Options{Medium: 7, Epoch: 2, Restored: true}) },
 		"a crash":             func() { r.Abort(); r.open(Options{Medium: 7, Epoch: 2}) },
@@ -145,6 +146,20 @@ func TestSessionOfAnotherState(t *testing.T) {
 		if err := r.stored(temp.Ino); err != ErrNotExist {
 			t.Errorf("its file without a name after %s: %v", what, err)
 		}
+	}
+}
+
+// Each attempt to open a file system takes an epoch, and waiting mounts make several attempts a second.
+func TestSessionOutlastsManyFailedOpenings(t *testing.T) {
+	r, o := newReopened(t), journalOptions()
+	c := r.Attach(o)
+	checkpoint(t, c)
+	c.Suspend()
+	id, _, err := c.ParkRecoverable(nil)
+	no(t, err)
+	r.reopen(Options{Medium: 7, Epoch: 1_000_000, KeptSince: 1})
+	if _, _, err := r.Resume(id, o, nil); err != nil {
+		t.Error(err)
 	}
 }
 

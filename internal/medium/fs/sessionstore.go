@@ -20,7 +20,7 @@ const (
 	sessionsVersion = 1
 	// maxSessionsBytes bounds the sessions in the record. A held inode takes about two bytes.
 	maxSessionsBytes = 16 << 20
-	// maxFailedOpens bounds the epochs between two openings. A head that was rebuilt skips more.
+	// maxFailedOpens bounds the epochs between two openings of which Options.KeptSince says nothing. A head that was rebuilt skips more.
 	maxFailedOpens = 1000
 )
 
@@ -34,7 +34,8 @@ func witnessKey() []byte {
 // follows reports whether this is the first opening of the working state after that of an epoch.
 func (f *FS) follows(medium, epoch uint64) bool {
 	since := f.opts.Epoch - epoch
-	afterFailedOpens := f.unopened && since > 1 && since <= maxFailedOpens
+	sameHead := since <= maxFailedOpens || f.opts.KeptSince != 0 && f.opts.KeptSince <= epoch+maxFailedOpens && epoch < f.opts.Epoch
+	afterFailedOpens := f.unopened && since > 1 && sameHead
 	consecutive := since == 1 || afterFailedOpens
 	return !f.opts.Restored && medium == f.opts.Medium && consecutive
 }

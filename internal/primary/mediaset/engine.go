@@ -40,9 +40,11 @@ type EngineSlot struct {
 	engine Engine
 	ended  chan struct{} // ended is closed when the current engine closes.
 
-	epoch    atoll.Epoch // epoch is the primary's epoch, or 0 for a version.
-	version  uint64      // version is the version's number, or 0 for a working state.
-	restored bool        // The first engine has been replaced.
+	epoch atoll.Epoch // epoch is the primary's epoch, or 0 for a version.
+	// keptSince is fs.Options.KeptSince.
+	keptSince atoll.Epoch
+	version   uint64 // version is the version's number, or 0 for a working state.
+	restored  bool   // The first engine has been replaced.
 
 	servesFor func() time.Duration // servesFor is nil for a version.
 
@@ -120,7 +122,7 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
 			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor, Stopping: v.stopping, Clock: v.cat.Clock(),
-			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
+			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), KeptSince: uint64(i.keptSince), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
 			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelReadLeases },
 			Space: func() (total, free int64) {
