@@ -243,7 +243,7 @@ func (f *FS) noteMissingMounts(before time.Time) {
 		crashed := c.session.crashed.Load()
 		return slices.Contains(paused, c) || crashed != 0 && crashed <= before.UnixNano() && !c.Recovering()
 	}
-	if slices.ContainsFunc(f.clients.all(), missing) {
+	if slices.ContainsFunc(f.clients.all(), missing) && !f.vol.BelowMinimum() {
 		f.shortenGrace(missing)
 	}
 }
@@ -263,13 +263,14 @@ func (f *FS) shortenGrace(due func(*Client) bool) {
 	}
 }
 
-// restoreGrace gives the long grace period back to a remote mount that has returned, before it makes changes.
+// restoreGrace gives the long grace period back to a remote mount that has returned, before it makes changes. If the
+// index cannot be written now, the mount's next checkpoint does that: its readers must not wait.
 func (c *Client) restoreGrace() error {
 	f, s, r := c.f, c.session, &c.f.recoveries
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.NoteHeard(time.Now())
-	if s.disconnect == nil || !slices.Contains(r.list, c) || !f.index.Prepared() || s.remote.Swap(true) {
+	if s.disconnect == nil || !slices.Contains(r.list, c) || !f.index.Prepared() || f.vol.BelowMinimum() || s.remote.Swap(true) {
 		return nil
 	}
 	return f.storeRecoveries(nil)
