@@ -45,6 +45,7 @@ func TestRemoteRestoreAgain(t *testing.T) {
 	production.atoll("remote", "copy", "vault", "data", "wal")
 	drill.mentions("wal from version 1", all...)
 
+	production.stop() // It would repair the labels of its media.
 	labels, err := filepath.Glob(filepath.Join(store, "labels", "*", "label"))
 	must(t, err)
 	for _, path := range labels {
