@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,8 +31,9 @@ func TestStopped(t *testing.T) {
 	defer c.Close()
 	ctx := testContext(t)
 	m := must(c.CreateMedium(ctx, volume("v")))(t)
-	cmd := exec.Command(os.Args[0])
+	cmd := exec.CommandContext(ctx, os.Args[0])
 	cmd.Env = append(os.Environ(), "ATOLL_TEST_OWNER_CHILD="+socket)
+	stdin := must(cmd.StdinPipe())(t)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -75,14 +77,11 @@ func TestStopped(t *testing.T) {
 	if took < (atoll.LeaseTTL-atoll.RenewEvery)/2 { // The last renewal may have been late.
 		t.Errorf("taken over after %v", took)
 	}
-	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {
+	// The child's input ends while it is stopped, so it checks its session as soon as it runs again.
+	if err := errors.Join(stdin.Close(), cmd.Process.Signal(syscall.SIGCONT)); err != nil {
 		t.Fatal(err)
 	}
-	got := <-lines
-	for got == "valid" { // The child printed this before it was stopped.
-		got = <-lines
-	}
-	if got != "invalid fenced" {
+	if got := <-lines; got != "invalid fenced" {
 		t.Errorf("the first owner says %q", got)
 	}
 	if now := must(c.Head(ctx, m.ID))(t); now.Rev != h.Rev {
@@ -90,7 +89,7 @@ func TestStopped(t *testing.T) {
 	}
 }
 
-// ownerChild is the primary of the only medium until it notices that it has lost it.
+// ownerChild becomes the primary of the only medium. When its input ends, it prints whether it still is.
 func ownerChild(socket string) {
 	fail := func(err error) {
 		if err != nil {
@@ -110,19 +109,12 @@ func ownerChild(socket string) {
 	h, err := c.Acquire(ctx, m.ID, s)
 	fail(err)
 	fmt.Println("owner")
-	last := time.Now()
-	for {
-		now := time.Now()
-		valid := s.Valid()
-		if now.Sub(last) > atoll.LeaseUse { // The process has just been resumed.
-			_, err := c.SwapHead(ctx, h)
-			fmt.Println(map[bool]string{true: "valid", false: "invalid"}[valid],
-				map[bool]string{true: "fenced", false: fmt.Sprint(err)}[errors.Is(err, atoll.ErrFenced)])
-			return
-		}
-		last = now
-		time.Sleep(time.Millisecond)
-	}
+	_, err = io.Copy(io.Discard, os.Stdin)
+	fail(err)
+	valid := s.Valid()
+	_, err = c.SwapHead(ctx, h)
+	fmt.Println(map[bool]string{true: "valid", false: "invalid"}[valid],
+		map[bool]string{true: "fenced", false: fmt.Sprint(err)}[errors.Is(err, atoll.ErrFenced)])
 }
 
 // BenchmarkSwapHead measures the rate of segment rolls, with one writer for each medium.
