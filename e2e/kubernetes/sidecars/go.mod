@@ -1,7 +1,7 @@
 // The CSI sidecars that "make suites-k8s" builds. They stay out of Atoll's own module.
 module github.com/atollstore/atoll/e2e/kubernetes/sidecars
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner

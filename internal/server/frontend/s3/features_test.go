@@ -7,6 +7,8 @@ import (
 	"mime/multipart"
 	"net/http"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -194,6 +196,19 @@ func (c *cluster) reads(t *testing.T, b client) {
 	wantEqual(t, "the ETag after tagging", b.want(200, "HEAD", "k", "").header.Get("Etag"), etagOf("0123456789"))
 	if metrics := clienttest.Get(t, c.gateway, "/metrics"); !strings.Contains(metrics, `atoll_s3_requests_total{op="GetObject",status="416"}`) {
 		t.Error("the refused range is not in the metrics")
+	}
+}
+
+// The limit on metadata counts bytes, so it allows more headers than Go's server does by default.
+func (c *cluster) manyHeaders(t *testing.T, b client) {
+	var headers []string
+	for i := range int64(680) { // Each has a name of two bytes and a value of one.
+		headers = append(headers, "X-Amz-Meta-"+strconv.FormatInt(36+i, 36), "v")
+	}
+	b.want(200, "PUT", "k", "content", headers...)
+	got := b.wantContent("k", "content").header
+	for pair := range slices.Chunk(headers, 2) {
+		wantEqual(t, pair[0], got.Get(pair[0]), pair[1])
 	}
 }
 

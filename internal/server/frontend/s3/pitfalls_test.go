@@ -45,7 +45,7 @@ func testProtocol(t *testing.T) {
 
 		"limited-keys": (*cluster).limitedKeys, "signatures": (*cluster).signatures, "forms": (*cluster).forms, "public": (*cluster).public,
 		"unimplemented": (*cluster).unimplemented, "reads": (*cluster).reads, "copies": (*cluster).copies, "versions": (*cluster).versions,
-		"expiry": (*cluster).expiry, "quota": (*cluster).quota, "existing": (*cluster).existing,
+		"expiry": (*cluster).expiry, "quota": (*cluster).quota, "existing": (*cluster).existing, "many-headers": (*cluster).manyHeaders,
 		"taken-name": (*cluster).takenName, "bound-keys": (*cluster).boundKeys, "restored-paths": (*cluster).restoredPaths,
 		"restored-acls": (*cluster).restoredACLs, "public-download": (*cluster).publicDownloadEnds, "users-name": (*cluster).bucketOfUsersName,
 	} {

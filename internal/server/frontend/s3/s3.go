@@ -118,6 +118,7 @@ func isHealthCheck(r *http.Request) bool {
 
 func (f *Frontend) serve(ctx context.Context, l net.Listener, srv *http.Server, handle http.HandlerFunc) {
 	srv.ReadHeaderTimeout, srv.IdleTimeout, srv.MaxHeaderBytes = 10*time.Second, idleTimeout, maxHeaderBytes
+	srv.MaxHeaderValueCount = maxHeaderBytes // Only bytes limit the headers, since each entry of metadata is one.
 	srv.BaseContext = func(net.Listener) context.Context { return ctx }
 	srv.ErrorLog = slog.NewLogLogger(f.env.Log.Handler(), slog.LevelWarn)
 	srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
