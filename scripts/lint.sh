@@ -61,14 +61,17 @@ mapfile -t files < <(added '*.js' '*.mjs')
 if [ ${#files[@]} -gt 0 ]; then
   echo "lint: eslint and tsc on ${#files[@]} JavaScript files"
   modules=$tools/lint-js/node_modules
-  [ -x "$modules/.bin/tsc" ] ||
-    npm install --silent --no-save --prefix "$tools/lint-js" eslint@9 @eslint/js@9 globals@15 typescript@5 @types/node@20
+  wanted=(eslint@10 @eslint/js@10 globals@17 typescript@7 @types/node@26)
+  if ! grep -qsxF "${wanted[*]}" "$tools/lint-js/installed"; then
+    npm install --silent --no-save --prefix "$tools/lint-js" "${wanted[@]}"
+    echo "${wanted[*]}" >"$tools/lint-js/installed"
+  fi
   NODE_PATH=$modules "$modules/.bin/eslint" --config scripts/eslint.config.cjs "${files[@]}" || failed=1
   mapfile -t sources < <(printf '%s\n' "${files[@]}" | without_tests)
   if [ ${#sources[@]} -gt 0 ]; then
     # tsc follows imports into released files; only what it says of new ones counts.
     out=$("$modules/.bin/tsc" --checkJs --allowJs --noEmit --strict --target es2022 --module es2022 \
-      --moduleResolution bundler --skipLibCheck --typeRoots "$modules/@types" "${sources[@]}") || true
+      --moduleResolution bundler --skipLibCheck --typeRoots "$modules/@types" --types node "${sources[@]}") || true
     if grep -F -e 'error TS5' -e 'error TS6' -f <(printf '%s(\n' "${sources[@]}") <<<"$out"; then failed=1; fi
   fi
 fi

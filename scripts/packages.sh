@@ -39,8 +39,7 @@ if [ $# -eq 0 ]; then
   command -v helm >/dev/null || from_conda helm 4 kubernetes-helm || echo "cannot install Helm; the test of the chart will say so" >&2
   from_conda aws 2.36 awscli || echo "cannot install the AWS CLI; its test will say so" >&2
   from_conda boto3 1 boto3 python3 || echo "cannot install boto3; its test will say so" >&2
-  # Later releases of v3 may need Node.js 22.
-  from_npm aws-sdk-js aws-sdk@2 @aws-sdk/{client-s3,lib-storage,s3-presigned-post,s3-request-presigner}@'<=3.1200' ||
+  from_npm aws-sdk-js aws-sdk@2 @aws-sdk/{client-s3,lib-storage,s3-presigned-post,s3-request-presigner}@3 ||
     echo "cannot install the JavaScript SDKs; their test will say so" >&2
   from_conda mc 2025 minio-client || echo "cannot install MinIO's client; the test of moving in will say so" >&2
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2

@@ -37,5 +37,5 @@ ln -s "$(command -v redis-cli)" "$(command -v redis-benchmark)" "$dir/redis/src"
 ATOLL_REDIS_SOURCE=$dir/redis "${GO:-go}" test ./internal/gateway/resp -count=1 -timeout 1h -v -run TestRedisSuite "$@"
 
 timeout 600 npm install --silent --no-save --ignore-scripts --prefix "$dir/node" \
-  bullmq@5 bottleneck@2 ioredis@5 redis@5 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
+  bullmq@6 bottleneck@2 ioredis@6 redis@6 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
 ATOLL_NODE_MODULES=$dir/node/node_modules "${GO:-go}" test ./e2e -count=1 -timeout 30m -v -run TestRedisApplications "$@"

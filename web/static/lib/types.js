@@ -69,7 +69,6 @@
  * @property {boolean} [overdue]
  * @property {boolean} [damaged]
  * @property {boolean} [failed]
- * @property {boolean} [damaged]
  * @property {number} [damagedCopies]
  * @property {boolean} [trashed]
  */
