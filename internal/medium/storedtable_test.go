@@ -57,8 +57,7 @@ func TestStoredTableFollowsChanges(t *testing.T) {
 					}
 				}
 			}
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			must(t, b.m.CompareStored(ctx))
 			must(t, readAll(b.m, b.cur))
 			mostDeltas = max(mostDeltas, b.m.Deltas())

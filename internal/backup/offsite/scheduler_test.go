@@ -50,8 +50,7 @@ func TestLeadStartsRulesAndSchedules(t *testing.T) {
 		}
 		wantJobs := func(want string) {
 			t.Helper()
-			time.Sleep(5 * leadEvery)
-			synctest.Wait()
+			synctest.Sleep(5 * leadEvery)
 			var jobs []string
 			for _, j := range v.cat.State().RemoteJobs.All() {
 				if j.Kind == catalog.JobCopy {

@@ -42,8 +42,7 @@ func TestFailing(t *testing.T) {
 				}})
 				var got []any
 				for range c.script {
-					time.Sleep(c.period)
-					synctest.Wait()
+					synctest.Sleep(c.period)
 					got = append(got, strings.Replace(fmt.Sprint(r.Failing()["job"]), "<nil>", "-", 1))
 				}
 				if fmt.Sprint(got...) != c.want {

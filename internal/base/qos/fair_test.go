@@ -120,8 +120,7 @@ func TestFairPausesForAFlowThatIsBehind(t *testing.T) {
 		if c.light.Done(c.now, time.Millisecond); c.window != minWindow {
 			t.Errorf("the window has grown to %d without load", c.window)
 		}
-		time.Sleep(2 * slow)
-		synctest.Wait()
+		synctest.Sleep(2 * slow)
 		if c.now += 2 * slow; !slices.Equal(c.woken, []int{1}) || !c.send(1) {
 			t.Fatalf("flows %v were woken after the pause, want flow 1 to pass", c.woken)
 		}

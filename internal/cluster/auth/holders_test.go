@@ -169,8 +169,7 @@ func TestReviewOfManyHolders(t *testing.T) {
 		go s.Review(t.Context())
 		wantAfter := func(reviews int, want int32, what string) {
 			t.Helper()
-			time.Sleep(time.Duration(reviews) * reviewEvery)
-			synctest.Wait()
+			synctest.Sleep(time.Duration(reviews) * reviewEvery)
 			if got := ended.Swap(0); got != want {
 				t.Errorf("%s: %d holders have ended, want %d", what, got, want)
 			}

@@ -92,8 +92,7 @@ func TestGoldenCreateMessages(t *testing.T) {
 		w.created(answer)
 		in := &gofuse.WriteIn{InHeader: gofuse.InHeader{Length: uint32(writeHeaders + 1), Opcode: opWrite, Unique: 4, NodeId: 77}, Size: 1}
 		w.forward(append(unsafe.Slice((*byte)(unsafe.Pointer(in)), writeHeaders), 'x'), func([]byte) {})
-		time.Sleep(writeLeaseTime)
-		synctest.Wait()
+		synctest.Sleep(writeLeaseTime)
 	})
 	if !bytes.Equal(got, golden) {
 		t.Errorf("the format has changed: %q", got)

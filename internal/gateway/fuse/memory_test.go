@@ -53,8 +53,7 @@ func TestHangingWritesKeepToTheirShare(t *testing.T) {
 			after time.Duration
 			want  int64
 		}{{0, 5}, {5*fullWait + fullWait/2, 10}, {3 * overrunWait, 13}} {
-			time.Sleep(step.after)
-			synctest.Wait()
+			synctest.Sleep(step.after)
 			if begun.Load() != step.want {
 				t.Errorf("%d writes have begun after another %v, want %d", begun.Load(), step.after, step.want)
 			}

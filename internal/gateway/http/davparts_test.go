@@ -44,8 +44,7 @@ func TestLocksExpireAndAreBounded(t *testing.T) {
 		}
 		table.extend(kept.token, time.Now().Add(2*time.Minute))
 		for _, want := range []int{1, 0} {
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			if got := len(table.current(0)); got != want || int(released.Load()) != maxUserLocks+maxSharedLocks-want {
 				t.Errorf("%d locks are left, want %d; %d were released", got, want, released.Load())
 			}

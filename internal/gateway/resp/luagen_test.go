@@ -161,9 +161,7 @@ func (g *luaGenerator) argument(kind byte) string {
 
 func (g *luaGenerator) libraryCalls() string {
 	return g.several(1, 8, "\n", func() string {
-		entry := g.word(luaFunctions)
-		colon := strings.LastIndexByte(entry, ':')
-		name, kinds := entry[:colon], entry[colon+1:]
+		name, kinds, _ := strings.CutLast(g.word(luaFunctions), ":")
 		if g.IntN(3) == 0 {
 			kinds = (kinds + "v")[:g.IntN(len(kinds)+2)]
 		}

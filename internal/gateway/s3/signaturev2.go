@@ -29,12 +29,11 @@ type authorizationV2 struct{ id, signature, date string }
 
 // parseHeaderV2 reads the header Authorization, and checks the request's time.
 func parseHeaderV2(h http.Header, now time.Time) (a authorizationV2, err error) {
-	text := strings.TrimPrefix(h.Get("Authorization"), schemeV2)
-	colon := strings.LastIndexByte(text, ':')
-	if colon <= 0 {
+	id, signature, found := strings.CutLast(strings.TrimPrefix(h.Get("Authorization"), schemeV2), ":")
+	if !found || id == "" {
 		return a, invalidArgument(`The header Authorization must have the form "AWS KEY:SIGNATURE".`)
 	}
-	a.id, a.signature = text[:colon], text[colon+1:]
+	a.id, a.signature = id, signature
 	if h.Get("X-Amz-Date") == "" {
 		a.date = h.Get("Date")
 	}

@@ -72,8 +72,7 @@ func TestGrowthDeleteMedium(t *testing.T) {
 				if !r.gone(small) {
 					t.Error("a small medium waits for the large one")
 				}
-				time.Sleep(time.Duration(size) * deleteTime)
-				synctest.Wait()
+				synctest.Sleep(time.Duration(size) * deleteTime)
 				if !r.gone(large) || nodes.deleted != size || nodes.strays != size || nodes.listed != 4*size {
 					t.Errorf("gone: %v, calls: %+v", r.gone(large), nodes)
 				}

@@ -59,11 +59,11 @@ type holder struct {
 func (s *slots) holderOf(name string) string {
 	for {
 		_, holds := s.holders.Load(name)
-		slash := strings.LastIndex(name, "/")
-		if holds || slash < 0 {
+		parent, _, nested := strings.CutLast(name, "/")
+		if holds || !nested {
 			return name
 		}
-		name = name[:slash]
+		name = parent
 	}
 }
 
