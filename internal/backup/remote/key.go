@@ -19,6 +19,7 @@ type Key struct{ identity *age.X25519Identity }
 
 // GenerateKey returns a new random key.
 func GenerateKey() (*Key, error) {
+	//lint:ignore SA1019 Earlier releases share stores with this one, and read only X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, fmt.Errorf("generate a key: %w", err)
