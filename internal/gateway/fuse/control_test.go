@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"testing"
 	"testing/synctest"
-	"time"
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
