@@ -202,13 +202,15 @@ func (c *cluster) reads(t *testing.T, b client) {
 // The limit on metadata counts bytes, so it allows more headers than Go's server does by default.
 func (c *cluster) manyHeaders(t *testing.T, b client) {
 	var headers []string
-	for i := range int64(680) { // Each has a name of two bytes and a value of one.
-		headers = append(headers, "X-Amz-Meta-"+strconv.FormatInt(36+i, 36), "v")
+	for i := range int64(http.DefaultMaxHeaderValueCount + 1) {
+		headers = append(headers, "X-Amz-Meta-"+strconv.FormatInt(i, 36), "")
 	}
 	b.want(200, "PUT", "k", "content", headers...)
 	got := b.wantContent("k", "content").header
 	for pair := range slices.Chunk(headers, 2) {
-		wantEqual(t, pair[0], got.Get(pair[0]), pair[1])
+		if len(got.Values(pair[0])) != 1 {
+			t.Fatalf("the object lacks %s", pair[0])
+		}
 	}
 }
 
