@@ -25,16 +25,27 @@ var runtimePatches = []patch{
 	{"select.go", "j := cheaprandn(", "j := randn("},
 	{"time.go", "t.rand = cheaprand()", "t.rand = rand32()"},
 	// Addresses vary, so maps hash a pointer by a number that is attached to its object. The first byte is left to WaitGroups.
-	{"alg.go", "cpu.X86.HasAES &&", "useAeshash &&"},
-	{"alg.go", "cpu.ARM64.HasAES", "useAeshash"},
-	{"hash64.go", "a := r8(p)\n", "a := r8(p); if s := spanOfHeap(a | 1); s != nil {" +
+	{"alg.go", "return maps.MemHash64(readUnaligned64(p), seed)", "a := uintptr(readUnaligned64(p)); if s := spanOfHeap(a | 1); s != nil {" +
 		"at, found := s.specialFindSplicePoint(a|1-s.base(), _KindSpecialBubble);" +
 		"if !found { getOrSetBubbleSpecial(unsafe.Pointer(a|1), rand(), true) };" +
-		"a = uintptr((*specialBubble)(unsafe.Pointer(*at)).bubbleid) }\n"},
+		"a = uintptr((*specialBubble)(unsafe.Pointer(*at)).bubbleid) }; return maps.MemHash64(uint64(a), seed)"},
+	// Hashes do not depend on the processor's AES instructions.
+	{"proc.go", "maps.AlgInit() ", "maps.AlgInit(); maps.UseAeshash = false "},
 	// No monitor thread preempts a goroutine, or replaces it during a system call.
 	{"proc.go", "\tif haveSysmon {", "\tif gomaxprocs > 1 {"},
 	// A mutex tells starvation by the virtual clock.
 	{"sema.go", "func internal_sync_nanotime() int64 {", "func internal_sync_nanotime() int64 { if b := getg().bubble; b != nil { return b.now }"},
+}
+
+// mapsPackage implements Go's maps. It hashes keys of eight bytes itself, and mapPatches send those to the runtime's patched hash.
+const mapsPackage = "internal/runtime/maps"
+
+const patchedHash = "k := key; hash = typ.Hasher(abi.NoEscape(unsafe.Pointer(&k)), m.seed)"
+
+var mapPatches = []patch{
+	{"runtime_fast64.go", "hash = memHash64Fallback(key, m.seed)\n\t}\n\n\t// Select", patchedHash + "\n\t}\n\n\t// Select"},
+	{"runtime_fast64.go", "hash = memHash64Fallback(key, m.seed)", patchedHash},
+	{"runtime_fast64.go", "hash = memHash64Fallback(uint64((uintptr)(key)), m.seed)", patchedHash},
 }
 
 func convert(patches []patch) (all []overlay.Patch) {
@@ -65,6 +76,10 @@ func build(t *testing.T, bugs ...patch) (program string) {
 	if err != nil {
 		skip(err)
 	}
+	patchedMaps, err := overlay.Compile(mapsPackage, convert(mapPatches))
+	if err != nil {
+		skip(err)
+	}
 	dir := t.TempDir()
 	withBugs, err := writeOverlay(dir, projectRoot, bugs)
 	clienttest.NoError(t, err)
@@ -72,7 +87,8 @@ func build(t *testing.T, bugs ...patch) (program string) {
 	clienttest.NoError(t, err)
 	// Later lines override earlier ones. The package with its tests follows the plain one, and the main package is last.
 	_, main, _ := strings.Cut(list[strings.LastIndexByte(list, '\n'):], "=")
-	list = regexp.MustCompile(` \[\S+\]=`).ReplaceAllString(list, "=") + "\npackagefile runtime=" + patchedRuntime
+	list = regexp.MustCompile(` \[\S+\]=`).ReplaceAllString(list, "=") + "\npackagefile runtime=" + patchedRuntime +
+		"\npackagefile " + mapsPackage + "=" + patchedMaps
 	imports, program := filepath.Join(dir, "importcfg"), filepath.Join(dir, "simulation")
 	clienttest.NoError(t, os.WriteFile(imports, []byte(list), 0o600))
 	_, err = overlay.Go("tool", "link", "-w", "-X=testing.testBinary=1", "-importcfg", imports, "-o", program, main)

@@ -17,16 +17,21 @@ var IdleMutexes = Patch{"runtime2.go", idleReasons, idleReasons +
 
 const idleReasons = "var isIdleInSynctest = [len(waitReasonStrings)]bool{"
 
-// Runtime compiles package runtime with the patches and build flags, and returns its archive. If the patches move
-// no line and add no symbol, packages that were compiled for the stock runtime link with it. The linker checks that.
-// Go refuses to patch a toolchain in the module cache.
+// Runtime is Compile for package runtime.
 func Runtime(patches []Patch, flags ...string) (archive string, err error) {
+	return Compile("runtime", patches, flags...)
+}
+
+// Compile compiles a package of Go's library with the patches and build flags, and returns its archive. If the patches
+// move no line and add no symbol, packages that were compiled for the stock one link with it. The linker checks that.
+// Go refuses to patch a toolchain in the module cache.
+func Compile(pkg string, patches []Patch, flags ...string) (archive string, err error) {
 	env, err := Go("env", "GOROOT", "GOCACHE", "GOFLAGS", "GOVERSION")
 	if err != nil {
 		return "", err
 	}
 	values := strings.Split(env, "\n")
-	source, cache := filepath.Join(values[0], "src", "runtime"), values[1]
+	source, cache := filepath.Join(values[0], "src", pkg), values[1]
 	// The directory is part of the build cache's key, so equal patches get the same one.
 	dir := filepath.Join(cache, fmt.Sprintf("atoll-runtime-%.8x", sha256.Sum256(fmt.Append(nil, env, patches))))
 	err = os.MkdirAll(dir, 0o777)
@@ -40,9 +45,9 @@ func Runtime(patches []Patch, flags ...string) (archive string, err error) {
 	args := append([]string{"list", overlay, "-export", "-f={{.Export}}"}, flags...)
 	// The patched files must have the stock files' names. With -trimpath, the go command sees to that.
 	if !slices.Contains(strings.Fields(values[2]), "-trimpath") {
-		args = append(args, "-gcflags=runtime='-trimpath="+dir+"=>$GOROOT/src/runtime'")
+		args = append(args, "-gcflags="+pkg+"='-trimpath="+dir+"=>$GOROOT/src/"+pkg+"'")
 	}
-	return Go(append(args, "runtime")...)
+	return Go(append(args, pkg)...)
 }
 
 // Go runs the go command, and returns its output. Only the race detector gets cgo.
