@@ -116,6 +116,8 @@ func writeCommand(t *testing.T, b *bytes.Buffer, c *cobra.Command) {
 		c.Long = "```text\n" + strings.TrimSpace(c.Long) + "\n```" // The text is laid out for a terminal.
 	}
 	var section strings.Builder
+	c.InitDefaultHelpFlag()
+	cli.ShortenBoolFlags(c)
 	if err := doc.GenMarkdown(c, &section); err != nil {
 		t.Fatal(err)
 	}

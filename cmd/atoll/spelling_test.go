@@ -68,6 +68,20 @@ func TestHelpOmitsSupersededSpellings(t *testing.T) {
 	}
 }
 
+func TestHelpShowsBoolFlagsWithoutValues(t *testing.T) {
+	root := commandTree(&cli.App{})
+	rm, _, err := root.Find([]string{"rm"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	help := rm.UsageString()
+	for _, flag := range []string{"--yes ", "--quiet "} { // The second one is inherited.
+		if !strings.Contains(help, flag) {
+			t.Errorf("the help lacks %q:\n%s", flag, help)
+		}
+	}
+}
+
 // Every group is given every command's name, whole and with typing errors.
 func TestNoDestructiveSuggestion(t *testing.T) {
 	destructive := regexp.MustCompile(`\b(rm|rmdir|remove|delete|purge|prune|forget|revoke|restore|rollback|recover|replace|resync|promote|demote|` +

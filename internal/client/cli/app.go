@@ -42,6 +42,7 @@ can also be an S3 bucket. One binary is both server and client. Start with
 		SilenceErrors: true,
 	}
 	root.SetUsageTemplate(usageTemplate(root.UsageTemplate()))
+	useShortBoolFlags(root)
 	root.SetVersionTemplate("atoll {{.Version}}\n")
 	root.SetIn(app.In)
 	root.SetOut(app.Out)
