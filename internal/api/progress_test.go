@@ -93,6 +93,7 @@ type slowCluster struct {
 
 func newSlowCluster(t *testing.T) *slowCluster {
 	c := &slowCluster{network: hosttest.NewNet(1)}
+	t.Cleanup(func() { time.Sleep(time.Second) }) // Go's client reads on for a moment after a response is closed.
 	c.direct = c.serve(t, "primary:1", &c.primary)
 	c.forwarded = c.serve(t, "gateway:1", &slowBackend{primary: c.direct})
 	return c
