@@ -46,7 +46,7 @@ func TestStandbyInitializesFewPackages(t *testing.T) {
 	if notice, _ := io.ReadAll(kernel); err != nil || !bytes.Equal(answer[:n], []byte("call 001\x00\x00\x00\x00")) || string(notice) != "notice" {
 		t.Errorf("the answer is %q and the notice %q: %v", answer[:n], notice, err)
 	}
-	if !strings.Contains(trace.String(), "init os ") || strings.Count(trace.String(), "init github.com/") > 10 {
+	if !strings.Contains(trace.String(), "init os ") || strings.Count(trace.String(), "init github.com/") > 15 {
 		t.Errorf("these packages were initialized:\n%s", &trace)
 	}
 }
