@@ -251,7 +251,9 @@ func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (do
 			err = c.followLocks(ctx)
 		}
 	}
-	if err == nil && number == 0 || transient(err) || errors.Is(err, errNotOffered) || ctx.Err() != nil {
+	// What does not exist may be only the base, which another sync has just replaced. If it is the version, removeDeleted drops the part.
+	resumable := transient(err) || errors.Is(err, errNotOffered) || errors.Is(err, atoll.ErrNotExist) || ctx.Err() != nil
+	if err == nil && number == 0 || resumable {
 		return false, err
 	}
 	// After a lasting failure the snapshots may need the space.
