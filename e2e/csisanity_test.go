@@ -39,10 +39,10 @@ func TestCSISanity(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			// The skipped cases need an attacher, topology, or listings of health.
-			skip, want := "^$", "map[passed:90 pending:1 skipped:12]"
+			// The skipped cases need an attacher, topology, listings of health, or ControllerGetNodeInfo.
+			skip, want := "^$", "map[passed:90 pending:1 skipped:17]"
 			if c.name == "shared" { // A file system also refuses ReadWriteOncePod.
-				skip, want = "single node single writer", "map[passed:89 pending:1 skipped:13]"
+				skip, want = "single node single writer", "map[passed:89 pending:1 skipped:18]"
 			}
 			r := command(t, environ(dir), "", sanity, "--ginkgo.skip", skip, "--csi.endpoint", "unix://"+endpoint, "--csi.testvolumeaccesstype", c.accessType,
 				"--csi.mountdir", file("target"), "--csi.stagingdir", file("staging"),
