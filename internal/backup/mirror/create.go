@@ -159,7 +159,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 		}
 		asked := shared.ForMirror().Settings()
 		asked.Keyspace, asked.Redundancy = l.Keyspace, policy
-		asked.Fit(names[i], g.cat.State().Cluster.Level)
+		asked.Fit(names[i], g.cat.State())
 		if err := settings.Create(&recs[i], asked, shared.Properties); err != nil {
 			return m, fmt.Errorf("mirror %q: %w", names[i], err)
 		}

@@ -14,11 +14,11 @@ func TestEverySettingAtEveryLevel(t *testing.T) {
 		for level := 1; level <= catalog.Level; level++ {
 			s, allowed := x.good, level >= x.level
 			s.Redundancy.Replicas = 3
-			err := s.CheckLevel(&catalog.State{Cluster: catalog.Cluster{Level: level}})
+			err := s.CheckLevel(clusterAt(level))
 			if allowed && err != nil || !allowed && !errors.Is(err, atoll.ErrUnsupported) {
 				t.Errorf("%s at level %d: %v", key, level, err)
 			}
-			notes := s.Fit("m", level)
+			notes := s.Fit("m", clusterAt(level))
 			if kept := x.of(s) == x.of(x.good); kept != allowed || (len(notes) == 0) != allowed {
 				t.Errorf("%s at level %d: fitted to %v, with the notes %q", key, level, x.of(s), notes)
 			}

@@ -12,7 +12,7 @@ func TestMinimumFitsAnotherCluster(t *testing.T) {
 	for _, c := range []struct{ replicas, level, want int }{{3, level, 3}, {2, level, 2}, {3, level - 1, 0}} {
 		s := Portable{MinReplicas: 3}.Settings()
 		s.Redundancy.Replicas = c.replicas
-		lowered := len(s.Fit("m", c.level)) > 0
+		lowered := len(s.Fit("m", clusterAt(c.level))) > 0
 		got := Of(created(t, catalog.KindVolume, s, nil)).MinReplicas
 		if got != c.want || lowered != (c.want != 3) {
 			t.Errorf("%+v: got %d, lowered %v", c, got, lowered)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -70,16 +69,6 @@ func (b *Backend) checkClasses(p, old catalog.Policy) error {
 func withClasses(p catalog.Policy, c catalog.Classes) catalog.Policy {
 	p.Classes = c
 	return p
-}
-
-// restoredClasses returns a copy's classes if this cluster can supply them all, and otherwise none and a note.
-// Half of them could put all data on the class that was meant for a part of it.
-func (b *Backend) restoredClasses(name string, redundancy catalog.Policy, c catalog.Classes) (catalog.Classes, []string) {
-	if err := b.checkClasses(withClasses(redundancy, c), catalog.Policy{}); err != nil {
-		why := strings.TrimSuffix(strings.TrimSuffix(err.Error(), ": "+atoll.ErrInvalid.Error()), ": "+atoll.ErrUnsupported.Error())
-		return catalog.Classes{}, []string{fmt.Sprintf("%s gets no disk classes: %s", name, why)}
-	}
-	return c, nil
 }
 
 // checkLabel refuses a class that a node cannot be given now.

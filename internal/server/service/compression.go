@@ -3,13 +3,11 @@ package service
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
@@ -29,20 +27,6 @@ func checkCompression(compress bool, kind catalog.MediumKind) error {
 	if compress && kind == catalog.KindDB {
 		return api.WithHint(fmt.Errorf("compression is for volumes and file systems: %w", atoll.ErrInvalid), "a database compresses its tables already")
 	}
-	return nil
-}
-
-// fitCompression gives a restored medium that compresses the age of its copy. With one replica it turns compression
-// off instead, and returns a note.
-func fitCompression(name string, s *settings.Settings, age time.Duration) []string {
-	if !s.Compress {
-		return nil
-	}
-	if withClasses(s.Redundancy, catalog.Classes{Compress: true}).CheckClasses() != nil {
-		s.Compress = false
-		return []string{fmt.Sprintf("%s is not compressed here: that needs at least 2 replicas", name)}
-	}
-	s.Classes.ColdAfter = age
 	return nil
 }
 

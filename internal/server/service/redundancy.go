@@ -75,35 +75,42 @@ func (b *Backend) findForSettings(ctx context.Context, name string, r *atollv1.S
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	asked := settings.Settings{MinReplicas: int(r.GetMinReplicas()), Exclusive: r.GetExclusive(), Compress: r.GetCompress()}
+	asked := withRequest(settings.Settings{}, r)
 	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas), asked.CheckLevel(b.cat.State())); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)
 }
 
+// withRequest returns s with the fields that a request has, except for the redundancy, which depends on the cluster.
+func withRequest(s settings.Settings, r *atollv1.SetSettingsRequest) settings.Settings {
+	s.Classes.Compress = s.Compress // The age of cold data depends on both.
+	s.Classes = changeClasses(withCompression(s.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
+	s.Compress, s.Classes.Compress = s.Classes.Compress, false
+	s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
+	if r.Exclusive != nil {
+		s.Exclusive = *r.Exclusive
+	}
+	if r.MinReplicas != nil {
+		s.MinReplicas = int(*r.MinReplicas)
+	}
+	return s
+}
+
 // changePolicy applies a request to a record.
 func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetSettingsRequest) (err error) {
-	now := settings.Of(*m)
-	p, classes := now.Redundancy, changeClasses(withCompression(m.Policy.Classes, r.Compress), r.DiskClass, r.ColdClass, r.ColdAfter)
+	next := withRequest(settings.Of(*m), r)
 	if r.Redundancy != "" {
-		if p, err = b.redundancy(r.Redundancy, 0); err != nil {
+		if next.Redundancy, err = b.redundancy(r.Redundancy, 0); err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), b.checkClasses(withClasses(p, classes), m.Policy)); err != nil {
+	p := withClasses(next.Redundancy, next.Classes)
+	p.Compress = next.Compress
+	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), b.checkClasses(p, m.Policy)); err != nil {
 		return err
 	}
-	return settings.Change(m, func(s *settings.Settings) {
-		s.Redundancy, s.Classes, s.Compress = p, classes, classes.Compress
-		s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
-		if r.Exclusive != nil {
-			s.Exclusive = *r.Exclusive
-		}
-		if r.MinReplicas != nil {
-			s.MinReplicas = int(*r.MinReplicas)
-		}
-	})
+	return settings.Change(m, func(s *settings.Settings) { *s = next })
 }
 
 // setSettingsHere is SetSettings at the primary. Existing data is converted in the background, and

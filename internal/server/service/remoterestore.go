@@ -300,11 +300,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		command := fmt.Sprintf("atoll schedule %s --lock %s", m.Name, atoll.FormatDuration(asked.ScheduleLock))
 		asked.ScheduleLock, notes = 0, append(notes, fmt.Sprintf("the schedule of %s locks nothing here until you run %q", m.Name, command))
 	}
-	age := asked.Classes.ColdAfter
-	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, withCompression(asked.Classes, new(false)))
-	asked.Classes, notes = classes, append(notes, dropped...)
-	notes = append(notes, asked.Fit(m.Name, b.cat.State().Cluster.Level)...)
-	notes = append(notes, fitCompression(m.Name, &asked, age)...)
+	notes = append(notes, asked.Fit(m.Name, b.cat.State())...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {
 		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}
