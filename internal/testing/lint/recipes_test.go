@@ -21,7 +21,10 @@ type exception struct {
 // Every setting of media appears in every place that CONTRIBUTING.md names for it.
 func TestRecipeOfSettings(t *testing.T) {
 	checkRecipe(t, "Adding a setting of media", fieldsOf(t, "internal/cluster/settings/settings.go", "Settings"), []exception{
-		{"internal/cluster/settings/portable.go", "Bucket", "It travels among the properties."},
+		{"internal/cluster/settings/portable.go", "Keyspace Bucket", "It travels among the properties."},
+		{"client.go", "Keyspace Bucket", "It is among the properties."},
+		{"client.go", "Classes", "Its parts are separate fields."},
+		{"client.go", "Redundancy Limits Quota Schedule ScheduleLock SkipUnchanged", "The Go client leaves it to the command line."},
 		{"web/static", "Cache Keyspace SkipUnchanged Exclusive", "Only the command line sets it."},
 		{"internal/client/csi", "Description Keyspace ScheduleLock SkipUnchanged Bucket", "A StorageClass has no use for it."},
 		{"internal/testing/sim/cluster", "Description Keyspace Limits Quota ScheduleLock SkipUnchanged", "It does not change how data is kept."},
@@ -41,8 +44,9 @@ func TestRecipeOfGateways(t *testing.T) {
 		}
 	}
 	checkRecipe(t, "Adding a gateway", gateways, []exception{
-		{"internal/base/budget/table.go", "curve s3", "It uses the share of HTTP."},
+		{"internal/base/budget/table.go", "curve files s3", "It uses the share of HTTP."},
 		{"deploy/helm", "curve mimei", "It shares the API's port."},
+		{"internal/api/atoll.proto", "curve", "It shares the API's port, and its data goes over NBD."},
 		{"internal/api/atoll.proto", "mimei", "It shares the API's port, and keeps no connection to a medium."},
 		{"internal/testing/sim/cluster", "curve mimei", "It only translates to calls that the simulation makes itself."},
 	})
@@ -62,6 +66,18 @@ func TestRecipeOfSubresources(t *testing.T) {
 			if name != "copy" && !strings.Contains(list, `"`+name+`"`) { // The word copy stands for a header.
 				t.Errorf("isSubresource lacks %q", name)
 			}
+		}
+	}
+}
+
+// Older servers drop the fields of a bucket's rules that they do not know, so each has a level below which the frontend refuses it.
+func TestRecipeOfBucketRules(t *testing.T) {
+	withBuckets := []string{"Policy", "Public", "CORS", "Lifecycle", "Tags"} // Every server that has buckets knows these.
+	levels := map[string]string{"PublicACL": "LevelACLs", "Block": "LevelACLs", "Suspended": "LevelACLs", "ObjectLock": "LevelObjectVersions"}
+	frontend := readPlace(t, "internal/server/frontend/s3/s3.go")
+	for _, field := range fieldsOf(t, "internal/gateway/s3/buckets.go", "Rules") {
+		if !slices.Contains(withBuckets, field) && !strings.Contains(frontend, "RequireLevel(catalog."+levels[field]+",") {
+			t.Errorf("the field %s of Rules needs a format level in this test, and a check of that level in the frontend", field)
 		}
 	}
 }
@@ -104,7 +120,10 @@ func spellings(name string) *regexp.Regexp {
 	return regexp.MustCompile("(?i)" + regexp.MustCompile(`([a-z])([A-Z])`).ReplaceAllString(name, "$1[-_ ]?$2"))
 }
 
-// readPlace returns the text of a file, or of all files below a folder.
+// comment matches a comment of Go, JavaScript or protobuf that runs to the end of its line.
+var comment = regexp.MustCompile(`(?m)(^|\s)// .*`)
+
+// readPlace returns the text of a file, or of all files below a folder, without such comments.
 func readPlace(t *testing.T, place string) string {
 	var all strings.Builder
 	err := filepath.WalkDir(place, func(path string, d fs.DirEntry, err error) error {
@@ -112,7 +131,7 @@ func readPlace(t *testing.T, place string) string {
 			return err
 		}
 		text, err := os.ReadFile(path)
-		all.Write(text)
+		all.Write(comment.ReplaceAll(text, nil))
 		return err
 	})
 	if err != nil {
