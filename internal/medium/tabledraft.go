@@ -32,6 +32,10 @@ import (
 //  4. The reader lets go, which changes no set. The next draft finds the slot in watched, and drops the segment.
 //  5. Writing that manifest fails. undraft puts the slot into changed, and the draft after it drops the segment again.
 //
+// A segment without live blocks may still hold the manifest's own records (slot.own), such as the remaps that say where
+// the blocks of compacted segments went. A draft lists such a segment in draft.emptied, and draftRemaps stores its remaps
+// again elsewhere, so that a later draft can drop it.
+//
 // tabledeltas.go decides whether the entries are stored in their chunk or in a delta.
 
 // draftChunk is what a draft changes in a chunk.

@@ -14,11 +14,13 @@ import (
 // copies of the bytes from staying at the kernel's offset: the kernel's page cache, and the journal of unsynced writes
 // that a mount replays after a failover. How it does so depends on the state of the mount:
 //
-//	the mount                             the wrong copy is in   the cure
-//	holds the cache lease (!raw.asks)     the page cache         appendUnderLease invalidates the pages afterwards
-//	                                      the journal            it excludes the file from replay beforehand
-//	shares the file system (raw.asks)     the page cache         bypassesCache opens the file for direct I/O
-//	                                      the journal            appendWithoutLease excludes the file afterwards
+//	the mount                        the wrong copy is in   the cure
+//	holds the cache lease, and has   nowhere                raw.write uses the kernel's offset, and skips this file
+//	never had another client
+//	holds the cache lease            the page cache         appendUnderLease invalidates the pages afterwards
+//	                                 the journal            it turns all replay off beforehand, until the next checkpoint
+//	has no cache lease (raw.asks)    the page cache         bypassesCache opens the file for direct I/O beside other mounts
+//	                                 the journal            appendWithoutLease excludes the file from replay afterwards
 //
 // For example, the mounts A and B share a log of 100 bytes:
 //
@@ -95,7 +97,7 @@ func (r *raw) appendUnderLease(in *gofuse.WriteIn, p []byte) (uint32, gofuse.Sta
 	return uint32(n), gofuse.OK
 }
 
-// appendWithoutLease is append for a mount that shares its file system with others.
+// appendWithoutLease is append for a mount that has no cache lease.
 func (r *raw) appendWithoutLease(in *gofuse.WriteIn, p []byte) (uint32, gofuse.Status) {
 	n, err := r.writeAtEnd(in, p)
 	if n == 0 {
