@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 )
 
 // SIGTERM ends a server in which a script spins, and nothing of the script stays.
@@ -26,11 +25,7 @@ func TestStopWithScript(t *testing.T) {
 	defer c.Close()
 	fmt.Fprint(c, `EVAL "redis.call('set', 'k', 'during') string.find(string.rep('a', 40), string.rep('a*', 20) .. 'b')" 0`+"\r\n")
 	// FUNCTION KILL reveals whether a script runs, and leaves it alone.
-	for deadline := time.Now().Add(patience); !strings.HasPrefix(redis("FUNCTION KILL"), "BUSY"); {
-		if time.Now().After(deadline) {
-			t.Fatal("the script does not run")
-		}
-	}
+	eventually(t, "the script runs", func() bool { return strings.HasPrefix(redis("FUNCTION KILL"), "BUSY") })
 	s.stop()
 	s.start()
 	if have := redis("GET k"); have != "before" {

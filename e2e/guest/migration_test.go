@@ -1,7 +1,9 @@
 package guest_test
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -124,11 +126,14 @@ func (v *vm) progress() {
 
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	begin := time.Now()
-	for ; !ok(); <-time.After(200 * time.Millisecond) {
-		if time.Since(begin) > bootTimeout {
-			t.Fatalf("not so after %v: %s", bootTimeout, what)
+	took, err := rig.Eventually(t.Context(), bootTimeout, what, func(context.Context) error {
+		if !ok() {
+			return errors.New("it is not so")
 		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Logf("%s after %.1f s", what, time.Since(begin).Seconds())
+	t.Logf("%s after %.1f s", what, took.Seconds())
 }

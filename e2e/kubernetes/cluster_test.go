@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/e2e/rig"
 )
 
 const (
@@ -96,13 +98,8 @@ func atoll(args ...string) (string, error) {
 // eventually repeats fn until it returns nil.
 func (c cluster) eventually(fn func() error) {
 	c.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
-		if err := fn(); err == nil {
-			return
-		} else if time.Now().After(end) {
-			c.Fatalf("not within %v: %v", patience, err)
-		}
-	}
+	_, err := rig.Eventually(context.Background(), patience, "the expected state", func(context.Context) error { return fn() })
+	c.check(err)
 }
 
 // get reads an object through "kubectl proxy", which costs less than a process.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -528,14 +530,18 @@ func reinstall(c cluster) {
 // driverAlone follows the manual's steps for a cluster outside Kubernetes.
 func driverAlone(c cluster) {
 	data := sandbox("outside")
-	c.background("atoll", "server", "--config", "/dev/null", "--data", data, "--listen", nodeAddress+":7400", "--nbd", nodeAddress+":10809", "--redis", "none", "--spare", "0")
+	log, err := os.Create(filepath.Join(os.Getenv("LOGS"), "atoll.log"))
+	c.check(err)
+	defer log.Close()
+	cmd := exec.Command("atoll", "server", "--config", "/dev/null", "--data", data, "--listen", nodeAddress+":7400", "--nbd", nodeAddress+":10809", "--redis", "none", "--spare", "0")
+	cmd.Stdout, cmd.Stderr = log, log
+	server, err := rig.Launch(c.Context(), cmd, data+".notify")
+	c.check(err)
+	c.Cleanup(server.Kill)
 	root := []string{"atoll", "--server", "unix:" + data + "/api.sock"}
 	outside := func(args ...string) (string, error) { return try("", append(root, args...)...) }
-	var ca string
-	c.eventually(func() (err error) {
-		ca, err = outside("certificate", "authority")
-		return err
-	})
+	ca, err := outside("certificate", "authority")
+	c.check(err)
 	const password = "only for this test"
 	c.run(password, append(root, "user", "add", "kubernetes", "--directory", "kubernetes", "--strict")...)
 	c.kubectl("-n", namespace, "create", "secret", "generic", "atoll-driver", "--from-literal", "password="+password, "--from-literal", "ca.crt="+ca)
