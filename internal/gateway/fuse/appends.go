@@ -15,7 +15,7 @@ import (
 // that a mount replays after a failover. How it does so depends on the state of the mount:
 //
 //	the mount                        the wrong copy is in   the cure
-//	holds the cache lease, and has   nowhere                raw.write uses the kernel's offset, and skips this file
+//	holds the cache lease, and has   nowhere                raw.write uses the kernel's offset, and never calls append
 //	never had another client
 //	holds the cache lease            the page cache         appendUnderLease invalidates the pages afterwards
 //	                                 the journal            it turns all replay off beforehand, until the next checkpoint
