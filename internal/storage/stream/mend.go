@@ -140,11 +140,8 @@ func (n *Nodes) mendCopy(ctx context.Context, s catalog.Sealed, epoch atoll.Epoc
 	if len(v.Damaged) == 0 {
 		return n.mendLength(ctx, s, epoch, id, v, sum)
 	}
-	for _, r := range v.Damaged {
-		sum.Damaged += int64(r.Blocks)
-		n.mendRun(ctx, s.Seg, members, id, r)
-	}
-	if sum, err = n.mended(ctx, s.Seg, s.Length, node, id, sum); err != nil {
+	repair := func(r wire.Run) { n.mendRun(ctx, s.Seg, members, id, r) }
+	if sum, err = n.repairRuns(ctx, s.Seg, s.Length, node, id, v, repair); err != nil {
 		return sum, err
 	}
 	return n.mendLength(ctx, s, epoch, id, v, sum)
@@ -165,25 +162,37 @@ func upTo(v wire.VerifyResult, length atoll.BlockNo) wire.VerifyResult {
 	return v
 }
 
-// mended verifies a copy again after a repair, up to length unless that is 0.
-func (n *Nodes) mended(ctx context.Context, seg atoll.SegmentID, length atoll.BlockNo, node wire.Node, id atoll.NodeID, sum Mended) (Mended, error) {
-	after, err := node.Verify(ctx, seg)
-	if err != nil {
-		return sum, err
+// repairRuns calls repair for each run that v lists as damaged, and verifies the replica or shard again, up to length
+// unless that is 0. It repeats both while the damage shrinks, because one repair can make another possible: a batch whose
+// checksums are lost can be copied only whole, and its run begins at its header only once the blocks before it are sound.
+func (n *Nodes) repairRuns(ctx context.Context, seg atoll.SegmentID, length atoll.BlockNo, node wire.Node, id atoll.NodeID, v wire.VerifyResult, repair func(wire.Run)) (Mended, error) {
+	sum := Mended{Checked: int64(v.Blocks), Damaged: damagedBlocks(v)}
+	left := sum.Damaged
+	for before := left + 1; left > 0 && left < before; {
+		for _, r := range v.Damaged {
+			repair(r)
+		}
+		after, err := node.Verify(ctx, seg)
+		if err != nil {
+			return sum, err
+		}
+		v = upTo(after, length)
+		before, left = left, damagedBlocks(v)
+		sum.Repaired = max(0, sum.Damaged-left)
 	}
-	after = upTo(after, length)
-	left := int64(0)
-	for _, r := range after.Damaged {
-		left += int64(r.Blocks)
-	}
-	sum.Repaired = max(0, sum.Damaged-left)
 	n.countMended(sum.Repaired, left)
 	if left > 0 {
-		r := after.Damaged[0]
-		return sum, fmt.Errorf("%d blocks are damaged, the first at %d, and were not repaired (no other replica has them, or the disk takes no writes): %w", left, r.Block, atoll.ErrCorrupt)
+		return sum, fmt.Errorf("%d blocks are damaged, the first at %d, and were not repaired (no other replica has them, or the disk takes no writes): %w", left, v.Damaged[0].Block, atoll.ErrCorrupt)
 	}
 	n.log.Info("copy repaired", "seg", seg, "node", id, "len", sum.Repaired)
 	return sum, nil
+}
+
+func damagedBlocks(v wire.VerifyResult) (count int64) {
+	for _, r := range v.Damaged {
+		count += int64(r.Blocks)
+	}
+	return count
 }
 
 func (n *Nodes) countMended(repaired, left int64) {

@@ -321,11 +321,9 @@ func (n *Nodes) mendShard(ctx context.Context, c Coded, epoch atoll.Epoch, shard
 	if err != nil {
 		return sum, err
 	}
-	for _, r := range v.Damaged {
-		sum.Damaged += int64(r.Blocks)
+	return n.repairRuns(ctx, c.Seg, 0, node, id, v, func(r wire.Run) {
 		_ = m.mend(ctx, r) // the next look tells what is left
-	}
-	return n.mended(ctx, c.Seg, 0, node, id, sum)
+	})
 }
 
 // remakeShard makes a shard anew that a node has lost, or the end of which.

@@ -49,13 +49,12 @@ func (n *Nodes) MendCopy(ctx context.Context, seg atoll.SegmentID, id atoll.Node
 	if v = upTo(v, length); len(v.Damaged) == 0 {
 		return sum, nil
 	}
-	for _, r := range v.Damaged {
-		sum.Damaged += int64(r.Blocks)
+	sum.Damaged = damagedBlocks(v)
+	repair, err := n.runRepairer(ctx, seg, members, id)
+	if err == nil {
+		sum, err = n.repairRuns(ctx, seg, length, node, id, v, repair)
 	}
-	if err := n.mendRuns(ctx, seg, members, id, v.Damaged); err != nil {
-		return sum, fmt.Errorf("repair segment %v on node %v: %w", seg, id, err)
-	}
-	if sum, err = n.mended(ctx, seg, length, node, id, sum); err != nil {
+	if err != nil {
 		return sum, fmt.Errorf("repair segment %v on node %v: %w", seg, id, err)
 	}
 	return sum, nil
@@ -87,34 +86,28 @@ func ReplicaOn(ctx context.Context, node wire.Node, seg atoll.SegmentID) (c wire
 	return list[0], true, nil
 }
 
-// mendRuns repairs damaged runs of a copy, or of a shard if that is what the others
+// runRepairer returns what repairs a damaged run of a copy, or of a shard if that is what the others
 // have. What is left the caller sees by verifying again.
-func (n *Nodes) mendRuns(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID, runs []wire.Run) error {
+func (n *Nodes) runRepairer(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID) (func(wire.Run), error) {
 	shape, coded, err := n.ShapeOf(ctx, seg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !coded {
-		for _, r := range runs {
-			n.mendRun(ctx, seg, members, id, r)
-		}
-		return nil
+		return func(r wire.Run) { n.mendRun(ctx, seg, members, id, r) }, nil
 	}
 	ids, err := n.shards(seg, shape)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	m, err := n.mender(ctx, seg, shape, slices.Index(ids, id), id)
 	if err == nil { // A repair must not mix two shards.
 		err = m.own(ctx)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, r := range runs {
-		_ = m.mend(ctx, r)
-	}
-	return nil
+	return func(r wire.Run) { _ = m.mend(ctx, r) }, nil
 }
 
 // refill makes a sealed copy anew whose file its node has lost.
