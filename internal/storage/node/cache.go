@@ -157,7 +157,8 @@ func (c *handles) evictAll() (all []*handle) {
 type index struct {
 	crcs    []uint32
 	batches []atoll.BlockNo
-	lost    []run // blocks whose checksum is not known
+	lost    []run  // blocks whose checksum is not known
+	repairs uint32 // The segment had this many repairs when Node.index was called.
 }
 
 type run struct{ from, to atoll.BlockNo }

@@ -164,11 +164,18 @@ func (n *Node) corrupt(s *seg, x index, block atoll.BlockNo, dst []byte) error {
 			last = block + i + 1
 		}
 	}
-	s.mu.Lock()
-	s.mu.damaged = true
-	s.mu.Unlock()
+	s.noteDamage(x, true)
 	n.metrics.sawCorrupt()
 	return fmt.Errorf("read segment %v on node %v: blocks %d to %d: %w", s.id, n.id.Node, first, last, atoll.ErrCorrupt)
+}
+
+// noteDamage records whether blocks that were compared with x were damaged, unless a repair has overtaken that finding.
+func (s *seg) noteDamage(x index, damaged bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !damaged || s.mu.repairs == x.repairs {
+		s.mu.damaged = damaged
+	}
 }
 
 // readRaw fills dst from the file. A disk that cannot read is a disk error.
@@ -198,28 +205,37 @@ func (n *Node) index(s *seg) (index, error) {
 		s.mu.Unlock()
 		return index{}, fmt.Errorf("segment %v on node %v: its file is missing: %w", s.id, n.id.Node, atoll.ErrCorrupt)
 	}
-	if m.st.flags&sealed == 0 {
-		x := m.idx // what is below its lengths never changes
-		s.mu.Unlock()
+	x, st, bad, repairs := m.idx, m.st, m.footerBad, m.repairs // what is below the lengths of idx never changes
+	s.mu.Unlock()
+	if st.flags&sealed != 0 {
+		stored, err := n.sealedIndex(s, st, bad, repairs)
+		if err != nil {
+			return index{}, cmp.Or(unreadable, err)
+		}
+		x = *stored
+	}
+	x.repairs = repairs
+	return x, nil
+}
+
+// sealedIndex returns the index of a sealed segment from the cache, or loads it. It keeps none that a repair has overtaken.
+func (n *Node) sealedIndex(s *seg, st state, bad bool, repairs uint32) (*index, error) {
+	if x := n.indexes.get(s.id, whole); x != nil {
 		return x, nil
 	}
-	st, bad := m.st, m.footerBad
-	s.mu.Unlock()
-	if x := n.indexes.get(s.id, whole); x != nil {
-		return *x, nil
+	x, err := n.loadIndex(s, st, bad, repairs)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && s.mu.repairs == repairs {
+		n.indexes.put(s.id, whole, x)
 	}
-	x, err := n.loadIndex(s, st, bad)
-	if err != nil {
-		return index{}, cmp.Or(unreadable, err)
-	}
-	n.indexes.put(s.id, whole, x)
-	return *x, nil
+	return x, err
 }
 
 // loadIndex reads the footer of a sealed segment. If it is damaged the segment
 // is read through instead, and if that gives everything back the footer is
 // written anew.
-func (n *Node) loadIndex(s *seg, st state, bad bool) (*index, error) {
+func (n *Node) loadIndex(s *seg, st state, bad bool, repairs uint32) (*index, error) {
 	h, err := n.handles.acquire(s.id)
 	if err != nil {
 		return nil, fmt.Errorf("read footer of segment %v: %w", s.id, err)
@@ -232,7 +248,7 @@ func (n *Node) loadIndex(s *seg, st state, bad bool) (*index, error) {
 		}
 		n.log.Warn("footer is damaged; scanning the whole segment", "seg", s.id, "err", err)
 	}
-	return n.rebuildIndex(s, h.file, st)
+	return n.rebuildIndex(s, h.file, st, repairs)
 }
 
 // readFooter reads and checks a whole footer.
@@ -252,13 +268,17 @@ func readFooter(f host.File, st state) (segment.Footer, error) {
 // rebuildIndex makes the index of a sealed segment from its data. Blocks that
 // lie in no whole batch have no checksum any more; they must come from another
 // copy (Repair).
-func (n *Node) rebuildIndex(s *seg, f host.File, st state) (*index, error) {
+func (n *Node) rebuildIndex(s *seg, f host.File, st state, repairs uint32) (*index, error) {
 	foot, lost := segment.Rebuild(f, s.id, st.length)
 	x := &index{crcs: foot.CRCs, batches: foot.Batches}
 	for _, r := range lost {
 		x.lost = append(x.lost, run{r[0], r[1]})
 	}
 	s.mu.Lock()
+	if len(lost) > 0 && s.mu.repairs != repairs {
+		s.mu.Unlock()
+		return x, nil
+	}
 	s.mu.footerBad = true
 	if len(lost) == 0 {
 		s.mu.unchecked, s.mu.unreadable = false, false

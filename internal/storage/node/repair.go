@@ -55,9 +55,7 @@ func (n *Node) Verify(ctx context.Context, id atoll.SegmentID) (wire.VerifyResul
 		}
 		b += atoll.BlockNo(len(p) / atoll.BlockSize)
 	}
-	s.mu.Lock()
-	s.mu.damaged = len(res.Damaged) > 0
-	s.mu.Unlock()
+	s.noteDamage(x, len(res.Damaged) > 0)
 	return res, nil
 }
 
@@ -152,6 +150,9 @@ func (n *Node) writeRepair(s *seg, block atoll.BlockNo, p []byte) error {
 		n.diskFailed(err)
 		return fmt.Errorf("repair segment %v at block %d: %w (%w)", s.id, block, atoll.ErrIO, err)
 	}
+	s.mu.Lock()
+	s.mu.repairs++
+	s.mu.Unlock()
 	if err := n.readBlocks(s, block, buf.Bytes(), nil); err != nil {
 		return fmt.Errorf("repair: read back: %w", err)
 	}

@@ -38,6 +38,10 @@ type seg struct {
 
 		verified *verifyProgress
 
+		// repairs counts the writes of Repair. Damage that was seen before the latest is not noted: it may be gone,
+		// and the note could then outlast the verification that follows the repair.
+		repairs uint32
+
 		// runs holds the committer's writes of this round, and of the one before while that is flushed.
 		// It is nil before the first append and after the seal.
 		runs *[2]part
