@@ -254,6 +254,10 @@ func (c *Cluster) Check(ctx context.Context, s *Server) error {
 			c.log.Info("checked", "by", s.Name, "says", strings.Join(strings.Fields(text), " "))
 			return nil
 		}
+		if _, findings, damaged := strings.Cut(text, "\n  damaged "); damaged { // CI's summary shows only an error's first line.
+			first, _, _ := strings.Cut(findings, "\n")
+			return fmt.Errorf("%s: %w", strings.TrimSpace(first), err)
+		}
 		if !errors.As(err, &exit) || exit.Code != 7 && exit.Code != 6 || time.Since(begun) > time.Minute {
 			return err
 		}
