@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -77,4 +80,73 @@ func damageAtRandom(t *testing.T, c *mediumtest.Cluster, id atoll.NodeID, rng *r
 		t.Fatalf("node %v has %d segments", id, len(segments))
 	}
 	return segments
+}
+
+// Damage that a read finds after the repair has passed is not beyond repair, unless every replica has it.
+func TestRepairOfMarkedReplicas(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx := t.Context()
+		k, _ := filled(t, c)
+		list, err := c.Node(1).List(ctx, atoll.SegmentID{}, 1)
+		must(t, err)
+		mark := func(ids ...atoll.NodeID) {
+			for _, id := range ids {
+				damage(t, c, id, 3)
+				if c.Node(id).Read(ctx, list[0].Seg, 3, make([]byte, atoll.BlockSize)) == nil {
+					t.Fatal("the damage went unnoticed")
+				}
+			}
+		}
+		mark(1)
+		if err := k.m.Check(ctx); !errors.Is(err, atoll.ErrCorrupt) {
+			t.Errorf("a check without repair: %v", err)
+		}
+		must(t, k.m.CheckAfterRepair(ctx))
+		if sum, bad := k.m.RepairMarked(ctx); len(bad) > 0 || sum.Repaired != 1 {
+			t.Errorf("with one replica damaged: %+v %v", sum, bad)
+		}
+		must(t, k.m.Check(ctx))
+		mark(1, 2, 3)
+		if _, bad := k.m.RepairMarked(ctx); !errors.Is(errors.Join(bad...), atoll.ErrCorrupt) {
+			t.Errorf("with all replicas damaged: %v", bad)
+		}
+	})
+}
+
+// A node that takes a member's place just after a check has listed it lacks no replica.
+func TestCheckDuringReplacement(t *testing.T) {
+	inBubble(t, 4, func(t *testing.T, c *mediumtest.Cluster) {
+		type checking struct{}
+		ctx, o := t.Context(), c.Owner("one")
+		var k *toy
+		var seg catalog.Sealed
+		var set catalog.Copyset
+		var spare atoll.NodeID
+		o.AfterList = func(of context.Context, id atoll.NodeID) {
+			if of.Value(checking{}) == nil || id != spare || slices.Contains(set.Nodes, spare) {
+				return
+			}
+			started, err := o.Catalog.StartMove(ctx, set, catalog.Move{Old: set.Nodes[0], New: spare})
+			must(t, err)
+			must(t, o.Nodes.Replicate(ctx, seg, k.m.Epoch(), set.Nodes, spare))
+			settled, err := o.Catalog.SettleMove(ctx, started, spare)
+			must(t, err)
+			set, err = o.Catalog.FinishMove(ctx, settled, spare)
+			must(t, err)
+			synctest.Wait()
+		}
+		k = openToy(t, o, o.Create("toy", 32).ID)
+		must(t, k.put(1, 1))
+		must(t, k.m.Roll(ctx, catalog.Hot))
+		copies, err := o.Nodes.List(ctx, k.m.Info().ID)
+		must(t, err)
+		seg = catalog.Sealed{Seg: copies[0].Seg, Length: copies[0].Length}
+		set = o.Catalog.State().CopysetOf(seg.Seg)
+		spare = slices.DeleteFunc(c.IDs(), func(id atoll.NodeID) bool { return slices.Contains(set.Nodes, id) })[0]
+
+		must(t, k.m.Check(context.WithValue(ctx, checking{}, true)))
+		if members, err := o.Nodes.Members(seg.Seg); err != nil || !slices.Contains(members, spare) {
+			t.Errorf("node %v has not joined %v: %v", spare, members, err)
+		}
+	})
 }

@@ -18,12 +18,19 @@ import (
 // moved is where it should be and what clones need is there, and returns all
 // that does not fit, as ErrCorrupt. It reads no data blocks. A node that does not
 // answer is an error, but no contradiction.
-func (m *Medium) Check(ctx context.Context) error {
+func (m *Medium) Check(ctx context.Context) error { return m.checkAll(ctx, false) }
+
+// CheckAfterRepair is Check for a caller that has just repaired the replicas, and so knows better than the nodes' marks
+// which of them stay damaged.
+func (m *Medium) CheckAfterRepair(ctx context.Context) error { return m.checkAll(ctx, true) }
+
+func (m *Medium) checkAll(ctx context.Context, ignoreMarks bool) error {
 	if err := m.check(); err != nil {
 		return err
 	}
 	progress.From(ctx).Step("checking segments", "", 0)
 	known := m.mendable() // before the nodes are asked: what is sealed later they may have answered without
+	earlier := m.opts.Nodes.State()
 	copies, err := m.opts.Nodes.List(ctx, m.id)
 	var bad []error
 	if err != nil {
@@ -42,7 +49,10 @@ func (m *Medium) Check(ctx context.Context) error {
 	}
 	if err == nil {
 		bad = append(bad, m.excuseFailedDisks(ctx, copies)...)
-		bad = append(bad, m.checkCopies(known, copies)...)
+		for i := range copies {
+			copies[i].Damaged = copies[i].Damaged && !ignoreMarks
+		}
+		bad = append(bad, m.checkCopies(known, earlier, copies)...)
 	}
 	bad = append(bad, m.checkVersions(ctx)...)
 	bad = append(bad, m.checkMoved()...)
@@ -108,15 +118,33 @@ func (m *Medium) excuseFailedDisks(ctx context.Context, copies []stream.Copy) (e
 	return errs
 }
 
+// RepairMarked is Mend for the segments of which a node has marked its replica as damaged. A replica can join its copyset,
+// or be damaged, after Mend has passed it.
+func (m *Medium) RepairMarked(ctx context.Context) (stream.Mended, []error) {
+	copies, _ := m.opts.Nodes.List(ctx, m.id) // Check reports the nodes that do not answer.
+	marked := map[atoll.SegmentID]bool{}
+	for _, c := range copies {
+		if c.Damaged {
+			marked[c.Seg] = true
+		}
+	}
+	if len(marked) == 0 {
+		return stream.Mended{}, nil
+	}
+	return m.repairSegments(ctx, slices.DeleteFunc(m.mendable(), func(s catalog.Sealed) bool { return !marked[s.Seg] }))
+}
+
 // Mend reads every copy of every segment where it lies, repairs what is damaged
 // from a good copy, and makes missing copies anew. The errors name what is not
 // whole afterwards, as ErrCorrupt. The nodes that could not be asked, and lost replicas that
 // the others can give back later, are errors of other kinds. Writes go on meanwhile.
 func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
-	var sum stream.Mended
-	var bad []error
-	silent := map[atoll.NodeID][]*stream.NotMended{}
-	list, meter := m.mendable(), progress.From(ctx)
+	return m.repairSegments(ctx, m.mendable())
+}
+
+// repairSegments is Mend for some segments.
+func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum stream.Mended, bad []error) {
+	silent, meter := map[atoll.NodeID][]*stream.NotMended{}, progress.From(ctx)
 	meter.Step("verifying replicas", progress.Segments, int64(len(list)))
 	for _, s := range list {
 		if err := m.check(); err != nil {
@@ -218,8 +246,8 @@ func (m *Medium) mendable() (list []catalog.Sealed) {
 }
 
 // checkCopies looks for every copy of those sealed segments that were known
-// before the copies were listed.
-func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad []error) {
+// before the copies were listed, on the nodes that were members then too.
+func (m *Medium) checkCopies(known []catalog.Sealed, earlier *catalog.State, copies []stream.Copy) (bad []error) {
 	before := map[atoll.Ordinal]catalog.Sealed{}
 	cluster := m.opts.Nodes.State()
 	var reverted atoll.NodeID
@@ -255,13 +283,13 @@ func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad 
 		}
 		seg := atoll.SegmentID{Medium: m.id, Ordinal: o, Copyset: copyset}
 		if was, ok := before[o]; ok && st == stateLive && was.Seg == seg {
-			bad = append(bad, m.checkSegment(was, held[seg])...)
+			bad = append(bad, m.checkSegment(was, earlier.CopysetOf(seg).Nodes, held[seg])...)
 		}
 	})
 	return bad
 }
 
-func (m *Medium) checkSegment(s catalog.Sealed, held []stream.Copy) (bad []error) {
+func (m *Medium) checkSegment(s catalog.Sealed, earlier []atoll.NodeID, held []stream.Copy) (bad []error) {
 	seg, length := s.Seg, s.Length
 	if shape := m.table.at(seg.Ordinal).shape(); shape.IsCoded() {
 		length = shape.Length()
@@ -271,7 +299,7 @@ func (m *Medium) checkSegment(s catalog.Sealed, held []stream.Copy) (bad []error
 		return []error{fmt.Errorf("segment %v: %w", seg, err)}
 	}
 	for _, id := range members {
-		if slices.Contains(s.Unverified, id) {
+		if slices.Contains(s.Unverified, id) || !slices.Contains(earlier, id) {
 			continue
 		}
 		i := slices.IndexFunc(held, func(c stream.Copy) bool { return c.Node == id })

@@ -318,6 +318,8 @@ type Owner struct {
 	Keys    *crypt.Keyring
 	// ManifestAfter goes into the options of its media.
 	ManifestAfter int
+	// AfterList, if set, runs after a node has answered a List with that context.
+	AfterList func(context.Context, atoll.NodeID)
 
 	c      *Cluster
 	dead   atomic.Bool // cut off: nothing it does has an effect or an answer

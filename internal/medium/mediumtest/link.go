@@ -113,6 +113,9 @@ func (l *link) Delete(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoc
 
 func (l *link) List(ctx context.Context, after atoll.SegmentID, max int) (list []wire.SegmentInfo, err error) {
 	err = l.call(func(n *node.Node) (err error) { list, err = n.List(ctx, after, max); return err })
+	if l.o.AfterList != nil {
+		l.o.AfterList(ctx, l.m.id)
+	}
 	return list, err
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/storage/controller"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 func (b *Backend) findToCheck(ctx context.Context, name string, r *atollv1.CheckVolumeRequest) (catalog.Medium, error) {
@@ -117,12 +118,20 @@ func (b *Backend) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.Chec
 	if !readAll {
 		return []func(context.Context) error{o.Volume().Check, withLists(o.Medium().Check), o.Slot().Check}
 	}
-	repair := func(ctx context.Context) error {
-		sum, bad := o.Medium().Mend(qos.WithPacer(ctx, b.opts.Background))
-		out.CheckedBytes, out.DamagedBytes, out.RepairedBytes = sum.Checked*atoll.BlockSize, sum.Damaged*atoll.BlockSize, sum.Repaired*atoll.BlockSize
-		return errors.Join(bad...)
+	repair := func(pass func(context.Context) (stream.Mended, []error)) func(context.Context) error {
+		return withLists(func(ctx context.Context) error {
+			if len(out.Problems)+len(out.Unchecked) > 0 { // The check has failed, and need not read the damage again.
+				return nil
+			}
+			sum, bad := pass(qos.WithPacer(ctx, b.opts.Background))
+			out.CheckedBytes += sum.Checked * atoll.BlockSize
+			out.DamagedBytes += sum.Damaged * atoll.BlockSize
+			out.RepairedBytes += sum.Repaired * atoll.BlockSize
+			return errors.Join(bad...)
+		})
 	}
-	return []func(context.Context) error{withLists(repair), o.Volume().Verify, withLists(o.Medium().Check), o.Slot().Check}
+	m := o.Medium()
+	return []func(context.Context) error{repair(m.Mend), o.Volume().Verify, repair(m.RepairMarked), withLists(m.CheckAfterRepair), o.Slot().Check}
 }
 
 // keepFindings records what an interrupted check has found, and returns its error. It records it as a check that has not
