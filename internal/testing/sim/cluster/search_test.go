@@ -35,8 +35,11 @@ var (
 	findingLine = regexp.MustCompile(`(?m)` + findingMark + `.*|^(panic|fatal error|SIGQUIT): .*`)
 )
 
-// silenceLimit is the real time after which a run without output counts as spinning.
-const silenceLimit = 3 * time.Minute
+// A run counts as spinning after silenceLimit of real time without output, and after runLimit in all.
+const (
+	silenceLimit = 3 * time.Minute
+	runLimit     = 20 * time.Minute
+)
 
 // program is the built simulation, and the known bug that it switches on, if any.
 type program struct {
@@ -62,7 +65,7 @@ func (p program) trace(seed uint64) ([]byte, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithTimeout(context.Background(), runLimit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nice", p.path, "-test.run=^TestOneSeed$") // Tests in real time go first.
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
