@@ -20,6 +20,8 @@ type nodeView interface {
 	// expendable reports whether the node is already known to stall appends, or else creations, and writes can go on
 	// without it.
 	expendable(node atoll.NodeID, appends bool) bool
+	// lastResort reports whether the node is already known to stall, but writes cannot go on without it.
+	lastResort(atoll.NodeID) bool
 	// siblings reports whether two different nodes belong to one server.
 	siblings(a, b atoll.NodeID) bool
 	// forwarding returns how long a replica has waited for another to forward a batch, and whether it still does.
@@ -130,6 +132,9 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 		ownAge := age - forwarding
 		silence := min(c.awake-c.awaitedSince(node, asked, ownAge >= c.cfg.silent)-forwarding, c.cfg.nodes.silence(node))
 		longest = max(longest, silence)
+		if ownAge < c.patient(c.cfg.hard) && c.cfg.nodes.lastResort(node) {
+			continue // The next segment is likely to be on this node too, and would only lengthen its queue.
+		}
 		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node, s == c.cur)
 		if silence >= c.cfg.stall || stillStalled {
 			stalled |= 1 << i

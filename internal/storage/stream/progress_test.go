@@ -22,6 +22,7 @@ type spareNodes struct{}
 func (spareNodes) silence(atoll.NodeID) time.Duration { return -never }
 func (spareNodes) replaceable([]atoll.NodeID) bool    { return true }
 func (spareNodes) expendable(atoll.NodeID, bool) bool { return false }
+func (spareNodes) lastResort(atoll.NodeID) bool       { return false }
 func (spareNodes) siblings(_, _ atoll.NodeID) bool    { return false }
 
 func (spareNodes) forwarding(uint64, int) (time.Duration, bool) { return 0, false }

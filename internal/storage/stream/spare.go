@@ -157,7 +157,18 @@ func (v writerView) expendable(id atoll.NodeID, appends bool) bool {
 	if !stalls && !n.down(rec) && !unreachable {
 		return false
 	}
-	others := n.health(st, []atoll.NodeID{id}, Reclaim)
+	return v.sufficeWithout(st, id, Reclaim)
+}
+
+func (v writerView) lastResort(id atoll.NodeID) bool {
+	n := v.w.opts.Nodes
+	st := n.State()
+	return n.stallsAppends(st.Nodes[id]) && !v.sufficeWithout(st, id, Admitted)
+}
+
+// sufficeWithout reports whether the other working nodes that have space for a class are enough for the writer.
+func (v writerView) sufficeWithout(st *catalog.State, id atoll.NodeID, class Class) bool {
+	others := v.w.opts.Nodes.health(st, []atoll.NodeID{id}, class)
 	p := v.w.policy()
 	return suffice(st, p, v.w.minReplicas(p.Replicas), others.good, others.slow)
 }
