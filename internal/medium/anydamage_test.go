@@ -150,3 +150,44 @@ func TestCheckDuringReplacement(t *testing.T) {
 		}
 	})
 }
+
+// Damage is not beyond repair while the only whole replica is on a node that is down.
+func TestDamageBesideNodeThatIsDown(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		k, want := filled(t, c)
+		damage(t, c, 1, 3)
+		damage(t, c, 2, 3)
+		c.Kill(3)
+		sum, bad := k.m.Mend(t.Context())
+		if err := errors.Join(bad...); sum.Damaged == 0 || !errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrCorrupt) {
+			t.Errorf("while it is down: %+v %v", sum, err)
+		}
+		c.Restart(3)
+		_, bad = k.m.Mend(t.Context())
+		must(t, errors.Join(bad...))
+		k.check(t, want)
+	})
+}
+
+// A node that is down excuses no damage that it could not repair.
+func TestTooFewShardsBesideNodeThatIsDown(t *testing.T) {
+	inBubble(t, 5, func(t *testing.T, c *mediumtest.Cluster) {
+		b := codedBook(t, c.Owner("one"), "book", 3, 2)
+		putMany(t, b, 300, 0, 300)
+		b.encodeAll(t)
+		time.Sleep(time.Second)
+		for _, id := range c.IDs()[:3] {
+			list, err := c.Node(id).List(t.Context(), atoll.SegmentID{}, 1000)
+			must(t, err)
+			for _, s := range list {
+				if _, coded, err := b.o.Nodes.ShapeOf(t.Context(), s.Seg); err == nil && coded {
+					must(t, c.Disk(id).Corrupt("segments/"+s.Seg.String()+".seg", atoll.BlockSize, 1))
+				}
+			}
+		}
+		c.Kill(5)
+		if _, bad := b.m.Mend(t.Context()); !errors.Is(errors.Join(bad...), atoll.ErrCorrupt) {
+			t.Errorf("with three of five shards damaged: %v", bad)
+		}
+	})
+}

@@ -178,6 +178,9 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 					err = fmt.Errorf("a damaged replica awaits repair from the others (%v): %w", err, atoll.ErrUnavailable)
 				}
 			}
+			if errors.Is(err, atoll.ErrCorrupt) && m.awaitsSource(s, errs) {
+				err = fmt.Errorf("a damaged replica awaits repair from one that could not be read (%v): %w", err, atoll.ErrUnavailable)
+			}
 			if errors.Is(err, atoll.ErrCorrupt) {
 				meter.Found(err.Error())
 			}
@@ -188,6 +191,20 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 		bad = append(bad, fmt.Errorf("node %v: %d replicas not read, the first: %w", id, len(silent[id]), silent[id][0].Err))
 	}
 	return sum, bad
+}
+
+// awaitsSource reports whether some errors of a segment's repair are those of nodes that did not answer, and whether the
+// segment can be repaired if they return with whole replicas or shards. Removed nodes do not return.
+func (m *Medium) awaitsSource(s catalog.Sealed, errs []error) bool {
+	failed := len(errs)
+	for _, err := range errs {
+		one, ok := errors.AsType[*stream.NotMended](err)
+		silent := !errors.Is(err, atoll.ErrCorrupt) && (errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrTimeout))
+		if ok && silent && m.opts.Nodes.State().Nodes[one.Node].State != catalog.NodeRemoved {
+			failed--
+		}
+	}
+	return failed < len(errs) && m.repairable(s, failed)
 }
 
 // repairable reports whether enough replicas or shards of a segment were read whole, if so many were not.

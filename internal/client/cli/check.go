@@ -29,8 +29,8 @@ With --read, every node reads its replicas and verifies all checksums. Damaged
 blocks are repaired from a good replica, and missing replicas are rebuilt. The
 volume then reads all its data. Client I/O continues during the check.
 
-Exit code 8: damage was found that could not be repaired. Exit code 7: no damage
-was found, but some nodes did not respond.`,
+Exit code 8: damage was found that could not be repaired. Exit code 7: some
+nodes did not respond, or a repair has to wait.`,
 		Example: `  atoll volume check disk1
   atoll volume check disk1 --read`,
 		Args: exactArgs(1, "a volume's name"),
@@ -82,7 +82,7 @@ func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse)
 		return fmt.Errorf("%q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
 	case len(r.Unchecked) > 0 && r.DamagedBytes > r.RepairedBytes:
 		return api.WithHint(fmt.Errorf("%q: some damaged replicas are not repaired yet: %w", name, atoll.ErrUnavailable),
-			`the primary repairs them in the background; "atoll status" shows when it is done`)
+			`if "atoll node ls" shows a node down, verify again when it is back; if not, "atoll status" shows when the primary has repaired them`)
 	case len(r.Unchecked) > 0:
 		return api.WithHint(fmt.Errorf("%q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
@@ -158,8 +158,8 @@ clones depend on.
 After a restore of the metadata, status may report unclaimed segments. --adopt
 brings their medium back, and --discard deletes them.
 
-Exit code 8: damage was found that could not be repaired. Exit code 7: no damage
-was found, but the check is incomplete.`,
+Exit code 8: damage was found that could not be repaired. Exit code 7: the check
+is incomplete, or a repair has to wait.`,
 		Example: `  atoll check
   atoll check --read disk1 disk2
   atoll check --data /var/lib/atoll --read
