@@ -17,7 +17,7 @@ const (
 
 var scripts = map[string]func(*world){
 	"power cuts": (*world).runScript, "unpacking": (*world).runUnpacking, "locks": (*world).runLocks,
-	"compression": (*world).runCompression,
+	"compression": (*world).runCompression, "slow disk": (*world).runSlowDisk,
 }
 
 // findScript returns nil for a run that draws everything.
