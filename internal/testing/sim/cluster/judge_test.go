@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -88,16 +89,16 @@ func (w *world) alignClones() error {
 	return nil
 }
 
+var damagedMedium = regexp.MustCompile(`\\"([^"\\]+)\\" has damage`)
+
 // verifyAfterReadErrors follows the advice of status for media whose reads failed as their disk vanished.
 func (w *world) verifyAfterReadErrors() (err error) {
 	if !slices.Contains(w.past, "unmounted disk") && !slices.Contains(w.past, lostInStorm) {
 		return nil
 	}
 	status := fmt.Sprint(w.healthy())
-	for _, m := range w.media {
-		if strings.Contains(status, m.name+`\" has damage`) {
-			err = errors.Join(err, verify(w, m))
-		}
+	for _, name := range damagedMedium.FindAllStringSubmatch(status, -1) { // A lock can keep a medium that the run has forgotten.
+		err = errors.Join(err, unlessAbsent(call(w, w.api().Volumes.CheckVolume, &atollv1.CheckVolumeRequest{Name: name[1], ReadAll: true})))
 	}
 	if strings.Contains(status, "the removed medium") {
 		err = errors.Join(err, w.verifyRemoved())
