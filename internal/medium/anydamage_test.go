@@ -155,6 +155,7 @@ func TestCheckDuringReplacement(t *testing.T) {
 func TestDamageBesideNodeThatIsDown(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		k, want := filled(t, c)
+		synctest.Wait() // Node 3 seals its last full segment, and would otherwise be unverified.
 		damage(t, c, 1, 3)
 		damage(t, c, 2, 3)
 		c.Kill(3)
