@@ -151,23 +151,30 @@ func TestCheckDuringReplacement(t *testing.T) {
 	})
 }
 
-// Damage is not beyond repair while the only whole replica is on a node that is down.
+// Damage is not beyond repair while the only whole replica is on a node that is down, even if that replica is unverified.
 func TestDamageBesideNodeThatIsDown(t *testing.T) {
-	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
-		k, want := filled(t, c)
-		synctest.Wait() // Node 3 seals its last full segment, and would otherwise be unverified.
-		damage(t, c, 1, 3)
-		damage(t, c, 2, 3)
-		c.Kill(3)
-		sum, bad := k.m.Mend(t.Context())
-		if err := errors.Join(bad...); sum.Damaged == 0 || !errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrCorrupt) {
-			t.Errorf("while it is down: %+v %v", sum, err)
-		}
-		c.Restart(3)
-		_, bad = k.m.Mend(t.Context())
-		must(t, errors.Join(bad...))
-		k.check(t, want)
-	})
+	for name, unverified := range map[string]bool{"verified": false, "unverified": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+				k, want := filled(t, c)
+				synctest.Wait() // Node 3 seals its last full segment, and would otherwise be unverified.
+				damage(t, c, 1, 3)
+				damage(t, c, 2, 3)
+				c.Kill(3)
+				if unverified {
+					k.m.MarkUnverified(3)
+				}
+				sum, bad := k.m.Mend(t.Context())
+				if err := errors.Join(bad...); sum.Damaged == 0 || !errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrCorrupt) {
+					t.Errorf("while it is down: %+v %v", sum, err)
+				}
+				c.Restart(3)
+				_, bad = k.m.Mend(t.Context())
+				must(t, errors.Join(bad...))
+				k.check(t, want)
+			})
+		})
+	}
 }
 
 // A node that is down excuses no damage that it could not repair.

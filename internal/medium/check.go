@@ -178,7 +178,7 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 					err = fmt.Errorf("a damaged replica awaits repair from the others (%v): %w", err, atoll.ErrUnavailable)
 				}
 			}
-			if errors.Is(err, atoll.ErrCorrupt) && m.awaitsSource(s, errs) {
+			if errors.Is(err, atoll.ErrCorrupt) && m.awaitsSource(ctx, s, errs) {
 				err = fmt.Errorf("a damaged replica awaits repair from one that could not be read (%v): %w", err, atoll.ErrUnavailable)
 			}
 			if errors.Is(err, atoll.ErrCorrupt) {
@@ -193,18 +193,29 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 	return sum, bad
 }
 
-// awaitsSource reports whether some errors of a segment's repair are those of nodes that did not answer, and whether the
-// segment can be repaired if they return with whole replicas or shards. Removed nodes do not return.
-func (m *Medium) awaitsSource(s catalog.Sealed, errs []error) bool {
-	failed := len(errs)
-	for _, err := range errs {
-		one, ok := errors.AsType[*stream.NotMended](err)
+// awaitsSource reports whether some nodes of a segment do not answer, and whether the segment can be repaired if they return
+// with whole replicas or shards. An unverified replica may be whole too. Removed nodes do not return.
+func (m *Medium) awaitsSource(ctx context.Context, s catalog.Sealed, errs []error) bool {
+	down := 0
+	count := func(id atoll.NodeID, err error) {
 		silent := !errors.Is(err, atoll.ErrCorrupt) && (errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrTimeout))
-		if ok && silent && m.opts.Nodes.State().Nodes[one.Node].State != catalog.NodeRemoved {
-			failed--
+		if silent && m.opts.Nodes.State().Nodes[id].State != catalog.NodeRemoved {
+			down++
 		}
 	}
-	return failed < len(errs) && m.repairable(s, failed)
+	for _, err := range errs {
+		if one, ok := errors.AsType[*stream.NotMended](err); ok {
+			count(one.Node, err)
+		}
+	}
+	for _, id := range s.Unverified { // The repair has not asked these nodes.
+		node, err := m.opts.Nodes.Node(id)
+		if err == nil {
+			_, err = node.Stat(ctx)
+		}
+		count(id, err)
+	}
+	return down > 0 && m.repairable(s, len(errs)-down)
 }
 
 // repairable reports whether enough replicas or shards of a segment were read whole, if so many were not.

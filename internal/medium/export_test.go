@@ -29,3 +29,10 @@ func (m *Medium) WriteNote(ctx context.Context, h catalog.Head) error {
 	_, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
 	return err
 }
+
+// MarkUnverified lists a node's replicas as not known to be whole, as if the node had missed their seals.
+func (m *Medium) MarkUnverified(id atoll.NodeID) {
+	for _, s := range m.mendable() {
+		m.doubt(s, id)
+	}
+}
