@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -37,9 +38,20 @@ func (p *process) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if err == nil {
 			return p.own(c), nil
 		}
-		if ctx.Err() != nil || errors.Is(err, syscall.ECONNREFUSED) {
+		if ctx.Err() != nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, atoll.ErrInvalid) {
 			return nil, err
 		}
+	}
+}
+
+// After a restore of the metadata, a node has no address until it registers. Such a dial takes no virtual time, so
+// its retries would never end.
+func TestDialWithoutAddress(t *testing.T) {
+	p := &process{machine: &machine{w: &world{}, net: hosttest.NewNet(1).Node("h1")}}
+	ctx, cancel := context.WithTimeout(t.Context(), atoll.RequestTimeout/2)
+	defer cancel()
+	if _, err := p.Dial(ctx, ""); !errors.Is(err, atoll.ErrInvalid) || ctx.Err() != nil {
+		t.Errorf("the dial ended with %v, and its context with %v", err, ctx.Err())
 	}
 }
 
