@@ -3,6 +3,7 @@ package medium_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -35,6 +36,24 @@ func TestFailedCloseReleasesMedium(t *testing.T) {
 			t.Fatalf("head after a failed close: %+v, %v", h, err)
 		}
 		openToy(t, b, rec.ID).check(t, map[uint64]uint64{1: 7})
+	})
+}
+
+// A seal does not cancel the note that a caller has asked for, so the close writes it if it interrupts the first try.
+func TestRequestedNoteOutlastsSeal(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		a := c.Owner("a")
+		k := openToy(t, a, a.Create("toy", 64).ID)
+		must(t, k.put(1, 7))
+		time.Sleep(2 * time.Second)
+		for _, id := range c.IDs() {
+			c.Kill(id)
+		}
+		k.m.NoteRecordSoon()
+		synctest.Wait() // The note fails on these nodes, and the writer seals their segment.
+		if err := k.m.Close(t.Context()); err == nil {
+			t.Error("the close has succeeded without the note")
+		}
 	})
 }
 

@@ -123,6 +123,7 @@ type Medium struct {
 
 	shardsLeft atomic.Bool // the head may list a coded segment that nobody writes
 	outdated   atomic.Bool // The manifest lists a completed replica as unverified, or an empty compressed segment.
+	noteAsked  atomic.Bool // NoteRecordSoon has asked for a note that is not begun yet.
 
 	tenure atomic.Pointer[tenure]
 	dead   atomic.Bool // the epoch or lease is lost, or the medium is closed

@@ -3,7 +3,6 @@ package medium
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -95,10 +94,12 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 
 // writeNote repeats the head in the log after a roll of the hot lane, once the
 // kind has gone on in the next segment: an idle medium opens no segment for it.
+// A note that NoteRecordSoon has asked for does not wait for that.
 func (m *Medium) writeNote(ctx context.Context) error {
 	hot := &m.lanes[catalog.Hot]
-	n := hot.rolled.Load()
-	if n < 0 || n == m.appended.Load() && !m.tailLacksNote() || !hot.rolled.CompareAndSwap(n, -1) {
+	n, asked := hot.rolled.Load(), m.noteAsked.Swap(false)
+	rolled := n >= 0 && (asked || n != m.appended.Load() || m.tailLacksNote()) && hot.rolled.CompareAndSwap(n, -1)
+	if !rolled && !asked {
 		return nil
 	}
 	ref, err := m.appendNote(ctx)
@@ -106,6 +107,7 @@ func (m *Medium) writeNote(ctx context.Context) error {
 		hot.noted.Store(uint64(ref.Ordinal))
 	} else if ctx.Err() != nil { // interrupted by Close, which writes it
 		hot.rolled.CompareAndSwap(-1, n)
+		m.noteAsked.CompareAndSwap(false, asked)
 	}
 	return m.note(err)
 }
@@ -122,11 +124,11 @@ func (m *Medium) NoteRecord(ctx context.Context) {
 // NoteRecordSoon is NoteRecord in the background, for a caller that must not wait for the nodes.
 // Below the minimum of replicas, the note follows the next append.
 func (m *Medium) NoteRecordSoon() {
-	appended := int64(math.MaxInt64) // writeNote acts when the medium's count differs from this.
 	if m.BelowMinimum() {
-		appended = m.appended.Load()
+		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
+	} else {
+		m.noteAsked.Store(true)
 	}
-	m.lanes[catalog.Hot].rolled.Store(appended)
 	m.kick(m.keeps)
 }
 
