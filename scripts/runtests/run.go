@@ -69,7 +69,7 @@ func runSuite(ctx context.Context, s suite, o options) (costs map[testplan.ID]te
 	}
 	defer func() { err = errors.Join(err, r.dirs.remove()) }()
 	cores := runtime.GOMAXPROCS(0)
-	sched := scheduler{minJobs: number("TEST_JOBS", cores+1), maxJobs: number("TEST_JOBS", 4*cores), idle: idleMeter()}
+	sched := scheduler{minJobs: number("TEST_JOBS", cores+1), maxJobs: number("TEST_JOBS", 4*cores), maxHeavy: cores, idle: idleMeter()}
 	err = r.prepare(number("TEST_CLUSTERS", sched.maxJobs))
 	if err != nil {
 		return nil, err

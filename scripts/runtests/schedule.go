@@ -16,12 +16,17 @@ const (
 	sampleTime = 200 * time.Millisecond
 	// minIdle is the share of all processor time that must be idle for one more job to start.
 	minIdle = 0.1
+	// heavySeconds is the processor time from which a job is heavy. Such a job may be idle at first, and then
+	// need most of a core for minutes.
+	heavySeconds = 120
 )
 
 // scheduler keeps the processors busy without overloading them. Tests of servers often wait, for leases and
 // restarts, so it starts more jobs than there are processors as long as some processor time is idle.
 type scheduler struct {
 	minJobs, maxJobs int
+	// maxHeavy is how many heavy jobs run at a time. It is at least 1.
+	maxHeavy int
 	// idle returns the share of processor time that was idle since its last call.
 	idle func() float64
 }
@@ -40,14 +45,21 @@ func (s scheduler) run(ctx context.Context, jobs []testplan.Job, work func(testp
 }
 
 func (s scheduler) runShared(ctx context.Context, jobs []testplan.Job, work func(testplan.Job)) {
-	ended, running := make(chan struct{}), 0
+	ended, running, heavy := make(chan testplan.Job), 0, 0
+	fits := func(j testplan.Job) bool { return j.CPU < heavySeconds || heavy < s.maxHeavy }
+	count := func(j testplan.Job, n int) {
+		running += n
+		if j.CPU >= heavySeconds {
+			heavy += n
+		}
+	}
 	sample := time.NewTicker(sampleTime)
 	defer sample.Stop()
-	for _, j := range jobs {
-		for start := running < s.minJobs; !start; {
+	for len(jobs) > 0 {
+		for start := running < s.minJobs; !start || !slices.ContainsFunc(jobs, fits); {
 			select {
-			case <-ended:
-				running--
+			case j := <-ended:
+				count(j, -1)
 				start = running < s.minJobs
 			case <-sample.C:
 				start = s.idle() >= minIdle && running < s.maxJobs
@@ -56,10 +68,13 @@ func (s scheduler) runShared(ctx context.Context, jobs []testplan.Job, work func
 		if ctx.Err() != nil {
 			break
 		}
-		running++
+		next := slices.IndexFunc(jobs, fits)
+		j := jobs[next]
+		jobs = slices.Delete(jobs, next, next+1)
+		count(j, 1)
 		go func() {
 			work(j)
-			ended <- struct{}{}
+			ended <- j
 		}()
 	}
 	for range running {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -25,7 +26,7 @@ func TestSchedulerUsesOnlyIdleTime(t *testing.T) {
 			var mu sync.Mutex
 			running, peak, begun := 0, 0, time.Now()
 			starts := map[string]time.Duration{}
-			s := scheduler{minJobs: 2, maxJobs: 4, idle: func() float64 { return idle }}
+			s := scheduler{minJobs: 2, maxJobs: 4, maxHeavy: 1, idle: func() float64 { return idle }}
 			s.run(t.Context(), jobs, func(j testplan.Job) {
 				mu.Lock()
 				running++
@@ -46,10 +47,34 @@ func TestSchedulerUsesOnlyIdleTime(t *testing.T) {
 	}
 }
 
+// Heavy jobs wait for one another even on idle processors, and light ones pass them.
+func TestSchedulerLimitsHeavyJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var jobs []testplan.Job
+		for i, cpu := range []float64{150, 150, 150, 150, 1} {
+			j := job("p", fmt.Sprint("Test", i), fmt.Sprint("Test", i))
+			j.CPU, j.Wall = cpu, float64(300-i)
+			jobs = append(jobs, j)
+		}
+		var mu sync.Mutex
+		begun, starts := time.Now(), map[string]int{}
+		s := scheduler{minJobs: 3, maxJobs: 8, maxHeavy: 2, idle: func() float64 { return 1 }}
+		s.run(t.Context(), jobs, func(j testplan.Job) {
+			mu.Lock()
+			starts[j.Name] = int(time.Since(begun).Seconds())
+			mu.Unlock()
+			time.Sleep(time.Duration(j.Wall) * time.Second)
+		})
+		if want := map[string]int{"Test0": 0, "Test1": 0, "Test2": 299, "Test3": 300, "Test4": 0}; !maps.Equal(starts, want) {
+			t.Errorf("the jobs started after %v seconds, want %v", starts, want)
+		}
+	})
+}
+
 func TestSchedulerStops(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ran := 0
-	scheduler{minJobs: 1, maxJobs: 1, idle: idleMeter()}.run(ctx, []testplan.Job{batch, batch}, func(testplan.Job) {
+	scheduler{minJobs: 1, maxJobs: 1, maxHeavy: 1, idle: idleMeter()}.run(ctx, []testplan.Job{batch, batch}, func(testplan.Job) {
 		ran++
 		cancel()
 	})
