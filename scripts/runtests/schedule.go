@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// sampleTime is how often the scheduler looks for idle processors.
-	sampleTime = 200 * time.Millisecond
+	// sampleTime is how long processors must be idle for one more job to start. A job that has started cannot be
+	// taken back, so a short gap must not count, such as the time in which a new job waits for its servers.
+	sampleTime = 3 * time.Second
 	// minIdle is the share of all processor time that must be idle for one more job to start.
 	minIdle = 0.1
 	// heavySeconds is the processor time from which a job is heavy. Such a job may be idle at first, and then

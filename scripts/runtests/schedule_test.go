@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -45,6 +46,28 @@ func TestSchedulerUsesOnlyIdleTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Busy processors that are idle for a moment now and then get no further job.
+func TestSchedulerIgnoresShortGaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const period, gap = 5 * time.Second, 250 * time.Millisecond
+		begun := time.Now()
+		var last, lastIdle time.Duration
+		idle := func() float64 {
+			now := time.Since(begun)
+			sum := now/period*gap + min(now%period, gap)
+			share := float64(sum-lastIdle) / float64(now-last)
+			last, lastIdle = now, sum
+			return share
+		}
+		scheduler{minJobs: 2, maxJobs: 8, maxHeavy: 2, idle: idle}.run(t.Context(), slices.Repeat([]testplan.Job{batch}, 4), func(testplan.Job) {
+			time.Sleep(time.Minute)
+		})
+		if took := time.Since(begun); took != 2*time.Minute {
+			t.Errorf("four jobs of a minute took %v, so they did not run in pairs", took)
+		}
+	})
 }
 
 // Heavy jobs wait for one another even on idle processors, and light ones pass them.
