@@ -1,9 +1,14 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -96,6 +102,41 @@ func TestJoinNode(t *testing.T) {
 	})
 	mustStop(t, second)
 	mustStop(t, first)
+}
+
+// A server whose lease ends in the middle of its first start joins all the same, with its one token and its one disk.
+func TestJoinOutlastsLostLease(t *testing.T) {
+	virtualtest.Run(t, testJoinOutlastsLostLease)
+}
+
+func testJoinOutlastsLostLease(t *testing.T) {
+	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
+	cfg := testConfig(t, testDir(t), "--roles", "node", "--join", first.cfg.Listen, "--token", token(t, first, 0), "--disk", testDir(t))
+	var ended atoll.UUID
+	endLease := sync.OnceFunc(func() {
+		text, err := os.ReadFile(filepath.Join(cfg.Data, member.SessionFile))
+		if err = errors.Join(err, ended.UnmarshalText(bytes.TrimSpace(text))); err == nil {
+			err = first.cat.EndSession(t.Context(), ended)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.MessageKey && a.Value.String() == "disk opened" { // The node's first report comes next.
+			endLease()
+		}
+		return a
+	}}))
+	second, err := tryStartBy(t, startAsProgram, cfg, Options{Log: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mustStop(t, second)
+	if ended.IsZero() || second.session().ID() == ended {
+		t.Errorf("session %v was ended, and the server has %v", ended, second.session().ID())
+	}
+	eventually(t, "the second node is up, and there is no third", func() bool { return nodeIsUp(first, 2) && len(first.cat.State().Nodes) == 2 })
 }
 
 // A controller joins and becomes a full member.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +45,20 @@ func testConfig(t *testing.T, dir string, args ...string) *Config {
 
 // tryStart starts a server that the caller has to stop.
 func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
+	return tryStartBy(t, Start, cfg, o)
+}
+
+// startFunc is Start or a function like it.
+type startFunc func(context.Context, *Config, Options) (*Server, error)
+
+// startAsProgram starts a server as "atoll server" does, but does not wait for the cluster without end.
+func startAsProgram(ctx context.Context, cfg *Config, o Options) (*Server, error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
+	defer cancel()
+	return StartAndWait(ctx, cfg, o)
+}
+
+func tryStartBy(t *testing.T, begin startFunc, cfg *Config, o Options) (*Server, error) {
 	o.Log, o.Version = cmp.Or(o.Log, testLog(t)), "test"
 	if virtualtest.Active() {
 		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
@@ -51,12 +66,16 @@ func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
 	} else if err := hosttest.AwaitForks(); err != nil {
 		return nil, err
 	}
-	return Start(t.Context(), cfg, o)
+	return begin(t.Context(), cfg, o)
 }
 
 func start(t *testing.T, cfg *Config, o Options) *Server {
 	t.Helper()
-	s, err := tryStart(t, cfg, o)
+	begin := Start
+	if !virtualtest.Active() { // In real time, a lease can expire during any start on a busy machine.
+		begin = startAsProgram
+	}
+	s, err := tryStartBy(t, begin, cfg, o)
 	if err != nil {
 		t.Fatal(err)
 	}
