@@ -84,6 +84,7 @@ func (s scheduler) runShared(ctx context.Context, jobs []testplan.Job, work func
 }
 
 // idleMeter returns a scheduler's idle function for this machine. Without /proc/stat, nothing is idle.
+// A wait for the disk is not idle time, because a further job would make it longer.
 func idleMeter() func() float64 {
 	var lastIdle, lastTotal float64
 	return func() float64 {
@@ -94,8 +95,8 @@ func idleMeter() func() float64 {
 		if err != nil || total == lastTotal {
 			return 0
 		}
-		share := (idle + iowait - lastIdle) / (total - lastTotal)
-		lastIdle, lastTotal = idle+iowait, total
+		share := (idle - lastIdle) / (total - lastTotal)
+		lastIdle, lastTotal = idle, total
 		return share
 	}
 }

@@ -130,9 +130,10 @@ func (j Job) Single() bool { return j.Name == j.Tests[0].Name }
 // Extended reports whether the job is one test with the mark tiertest.Extended.
 func (j Job) Extended() bool { return j.Single() && j.Tests[0].Extended }
 
-// Alone reports whether the job needs the machine to itself. Its hosts in namespaces must keep up with real time.
+// Alone reports whether the job needs the machine to itself. Its servers must keep up with real time.
+// Those of TestStalls first pause, which would let other jobs take the processors.
 func (j Job) Alone() bool {
-	return j.Extended() && (j.Package == "e2e/chaos" || j.Package == "e2e/rig")
+	return j.Extended() && (j.Package == "e2e/chaos" || j.Package == "e2e/rig" || j.ID == ID{Package: "e2e", Name: "TestStalls"})
 }
 
 // cores is the size of the machine for which times are estimated.
