@@ -62,7 +62,7 @@ test-short:       ## the short tests; installs nothing
 test-rules:       ## the repository's own rules: layers, shards, released interfaces, and the manual's names and references
 	@GO=$(GO) bash scripts/test.sh standard ./internal/testing/lint ./cmd/atoll
 
-test-ci: packages releases ## what CI runs after "test": an upgrade, a power cut, a shard, and slow tests of what has changed (needs root)
+test-ci: packages releases ## what CI runs after "test": an upgrade, power cuts, a shard, and slow tests of what has changed (needs root)
 	@GO=$(GO) bash scripts/test.sh ci
 
 test-extended: packages releases ## all that "test" leaves out, without the race detector (needs root)
