@@ -128,7 +128,7 @@ func testJoinOutlastsLostLease(t *testing.T) {
 		}
 		return a
 	}}))
-	second, err := tryStartBy(t, startAsProgram, cfg, Options{Log: log})
+	second, err := tryStartBy(t, StartAndWait, cfg, Options{Log: log})
 	if err != nil {
 		t.Fatal(err)
 	}

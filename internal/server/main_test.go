@@ -48,15 +48,8 @@ func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
 	return tryStartBy(t, Start, cfg, o)
 }
 
-// startFunc is Start or a function like it.
+// startFunc is Start or StartAndWait.
 type startFunc func(context.Context, *Config, Options) (*Server, error)
-
-// startAsProgram starts a server as "atoll server" does, but does not wait for the cluster without end.
-func startAsProgram(ctx context.Context, cfg *Config, o Options) (*Server, error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
-	defer cancel()
-	return StartAndWait(ctx, cfg, o)
-}
 
 func tryStartBy(t *testing.T, begin startFunc, cfg *Config, o Options) (*Server, error) {
 	o.Log, o.Version = cmp.Or(o.Log, testLog(t)), "test"
@@ -71,11 +64,7 @@ func tryStartBy(t *testing.T, begin startFunc, cfg *Config, o Options) (*Server,
 
 func start(t *testing.T, cfg *Config, o Options) *Server {
 	t.Helper()
-	begin := Start
-	if !virtualtest.Active() { // In real time, a lease can expire during any start on a busy machine.
-		begin = startAsProgram
-	}
-	s, err := tryStartBy(t, begin, cfg, o)
+	s, err := tryStart(t, cfg, o)
 	if err != nil {
 		t.Fatal(err)
 	}
