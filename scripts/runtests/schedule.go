@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// sampleTime is how long processors must be idle for one more job to start. A job that has started cannot be
-	// taken back, so a short gap must not count, such as the time in which a new job waits for its servers.
+	// sampleTime is the time over which the idle share is measured. A job that has started cannot be taken back,
+	// so one idle moment must not be enough.
 	sampleTime = 3 * time.Second
 	// minIdle is the share of all processor time that must be idle for one more job to start.
 	minIdle = 0.1
@@ -33,7 +33,8 @@ type scheduler struct {
 }
 
 // run calls work for each job, and returns when all calls have ended. The longest jobs come first, so that none
-// is left to run by itself. Jobs that need the whole machine come last, one by one. A done ctx starts no more.
+// is left to run by itself, but light ones pass a heavy one that waits. Jobs that need the whole machine come
+// last, one by one. A done ctx starts no more.
 func (s scheduler) run(ctx context.Context, jobs []testplan.Job, work func(testplan.Job)) {
 	jobs = slices.SortedStableFunc(slices.Values(jobs), func(a, b testplan.Job) int { return cmp.Compare(b.Wall, a.Wall) })
 	shared := slices.DeleteFunc(slices.Clone(jobs), testplan.Job.Alone)
@@ -87,7 +88,7 @@ func (s scheduler) runShared(ctx context.Context, jobs []testplan.Job, work func
 // A wait for the disk is not idle time, because a further job would make it longer.
 func idleMeter() func() float64 {
 	var lastIdle, lastTotal float64
-	return func() float64 {
+	measure := func() float64 {
 		var user, nice, system, idle, iowait, irq, softirq float64
 		text, _ := os.ReadFile("/proc/stat")
 		_, err := fmt.Sscanf(string(text), "cpu %f %f %f %f %f %f %f", &user, &nice, &system, &idle, &iowait, &irq, &softirq)
@@ -99,4 +100,6 @@ func idleMeter() func() float64 {
 		lastIdle, lastTotal = idle, total
 		return share
 	}
+	measure() // The first share would otherwise be the mean since the boot.
+	return measure
 }
