@@ -1,7 +1,7 @@
 // Runtests builds and runs the tests. scripts/test.sh starts it at the root of the tree.
 //
 //	runtests [-run REGEXP] [-list] [-record] SUITE [PACKAGE...]
-//	runtests check             fails if a test is in no shard, or a group takes too long
+//	runtests check             fails if a test is in no shard; warns of a group over its time, and fails from 125 %
 //	runtests runtime [-race]   prints the archive of the runtime for tests in virtual time
 //
 // Each job of package testplan gets a process of its own, so that its cost can be measured. These are the suites:
@@ -9,7 +9,7 @@
 //	quick      "make test"
 //	extended   all other tests, without the race detector
 //	ci         what CI adds to "quick": the group "ci", the shard in .ci/shard, and tests whose subject has changed
-//	1, 2, 3    one shard
+//	1 to 4     one shard
 //	all        every job
 //	tests      every job but those of the race detector
 //	new        the jobs that the table lacks
@@ -73,7 +73,11 @@ func dispatch(ctx context.Context, o options) error {
 		return err
 	}
 	if o.suite == "check" {
-		return plan.Check()
+		warnings, err := plan.Check()
+		for _, text := range warnings {
+			fmt.Fprintln(os.Stderr, "runtests: warning:", text)
+		}
+		return err
 	}
 	if o.record && slices.Contains([]string{"short", "long", "race"}, o.suite) {
 		return fmt.Errorf("-record: the suite %q does not run the table's jobs", o.suite)

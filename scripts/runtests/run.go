@@ -68,9 +68,8 @@ func runSuite(ctx context.Context, s suite, o options) (costs map[testplan.ID]te
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.dirs.remove()) }()
-	cores := runtime.GOMAXPROCS(0)
-	sched := scheduler{minJobs: number("TEST_JOBS", cores+1), maxJobs: number("TEST_JOBS", 4*cores), maxHeavy: cores, idle: idleMeter()}
-	err = r.prepare(number("TEST_CLUSTERS", sched.maxJobs))
+	limit := number("TEST_JOBS", testplan.MaxJobs(runtime.GOMAXPROCS(0)))
+	err = r.prepare(limit)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +77,7 @@ func runSuite(ctx context.Context, s suite, o options) (costs map[testplan.ID]te
 	fmt.Printf("running %d jobs, the longest first; two cores take about %s\n", len(s.jobs), clock(time.Duration(testplan.Seconds(s.jobs))*time.Second))
 	fmt.Println("their data is in", strings.Join(slices.Compact([]string{r.dirs.memory, r.dirs.disk}), " and "))
 	p := startProgress(os.Stdout, func() string { return r.state(s.jobs) })
-	sched.run(ctx, s.jobs, func(j testplan.Job) { r.runJob(ctx, j) })
+	schedule(ctx, s.jobs, limit, func(j testplan.Job) { r.runJob(ctx, j) })
 	took := p.stop()
 	if ctx.Err() != nil {
 		return nil, errors.New("interrupted")

@@ -23,7 +23,7 @@ func projectPlan(t *testing.T) *testplan.Plan {
 func TestSuitesLeaveOutNoJob(t *testing.T) {
 	plan := projectPlan(t)
 	runs := map[testplan.ID]int{}
-	for _, name := range []string{"quick", "1", "2", "3"} {
+	for _, name := range []string{"quick", "1", "2", "3", "4"} {
 		s, err := selectSuite(plan, options{suite: name})
 		if err != nil {
 			t.Fatal(err)
@@ -45,7 +45,7 @@ func TestSuiteIsNarrowed(t *testing.T) {
 	if err != nil || len(s.jobs) != 1 || s.jobs[0].Package != "scripts/runtests" {
 		t.Errorf("got %d jobs and %v", len(s.jobs), err)
 	}
-	for _, o := range []options{{suite: "4"}, {suite: "all", run: "("}, {suite: "all", packages: []string{"./e2e", "./script/..."}}} {
+	for _, o := range []options{{suite: "5"}, {suite: "all", run: "("}, {suite: "all", packages: []string{"./e2e", "./script/..."}}} {
 		_, err = selectSuite(plan, o)
 		if err == nil {
 			t.Errorf("%+v is accepted", o)

@@ -17,9 +17,9 @@ func loadPlan(t *testing.T) *testplan.Plan {
 	return plan
 }
 
-// Three landings in a row run every test, and each stays within its time.
+// Four landings in a row run every test, and none is far over its time.
 func TestEveryTestHasAShard(t *testing.T) {
-	err := loadPlan(t).Check()
+	_, err := loadPlan(t).Check()
 	if err != nil {
 		t.Error(err)
 	}

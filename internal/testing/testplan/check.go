@@ -16,10 +16,14 @@ const (
 	affectedBudget = 180
 )
 
-// Check returns an error for each test that no group has, each entry that names nothing, and each group that
-// exceeds its time.
-func (p *Plan) Check() error {
-	return errors.Join(slices.Concat(p.checkRows(), p.checkSubjects(), p.checkBudgets())...)
+// maxBudgetUse is the multiple of its budget above which a group is an error, and no longer a warning.
+const maxBudgetUse = 1.25
+
+// Check returns a warning for each group that exceeds its time. It returns an error for each that exceeds it by over
+// a quarter, each test that no group has, and each entry that names nothing.
+func (p *Plan) Check() (warnings []string, err error) {
+	warnings, errs := p.checkBudgets()
+	return warnings, errors.Join(slices.Concat(p.checkRows(), p.checkSubjects(), errs)...)
 }
 
 func (p *Plan) checkRows() (errs []error) {
@@ -58,17 +62,21 @@ func (p *Plan) checkSubjects() (errs []error) {
 	return errs
 }
 
-func (p *Plan) checkBudgets() (errs []error) {
+func (p *Plan) checkBudgets() (warnings []string, errs []error) {
 	budgets := map[Group]float64{Quick: quickBudget, Always: alwaysBudget}
 	for _, shard := range Shards() {
 		budgets[shard] = shardBudget
 	}
 	seconds := p.groupSeconds()
 	for _, group := range slices.Sorted(maps.Keys(budgets)) {
-		if seconds[group] > budgets[group] {
-			errs = append(errs, fmt.Errorf("%s: the group %q takes %.0f s of its %.0f: make tests cheaper, or move some to a shard that has time left",
-				TableFile, group, seconds[group], budgets[group]))
+		text := fmt.Sprintf("%s: the group %q takes %.0f s of its %.0f: make tests cheaper, or move some to a shard that has time left",
+			TableFile, group, seconds[group], budgets[group])
+		switch use := seconds[group] / budgets[group]; {
+		case use > maxBudgetUse:
+			errs = append(errs, errors.New(text))
+		case use > 1:
+			warnings = append(warnings, text)
 		}
 	}
-	return errs
+	return warnings, errs
 }

@@ -131,7 +131,6 @@ func (j Job) Single() bool { return j.Name == j.Tests[0].Name }
 func (j Job) Extended() bool { return j.Single() && j.Tests[0].Extended }
 
 // Alone reports whether the job needs the machine to itself. Its servers must keep up with real time.
-// Those of TestStalls first pause, which would let other jobs take the processors.
 func (j Job) Alone() bool {
 	return j.Extended() && (j.Package == "e2e/chaos" || j.Package == "e2e/rig" || j.ID == ID{Package: "e2e", Name: "TestStalls"})
 }
@@ -139,12 +138,16 @@ func (j Job) Alone() bool {
 // cores is the size of the machine for which times are estimated.
 const cores = 2
 
-// Seconds estimates how much the job adds to a run. While it waits, other jobs use the processors.
+// MaxJobs returns how many jobs run at a time on so many cores, and how many clusters. Servers are idle while they
+// start or wait, and then need the processors at the same moment. More of them starve one another until their leases end.
+func MaxJobs(cores int) int { return cores + 1 }
+
+// Seconds estimates how much the job adds to a run. Its duration was measured beside other jobs.
 func (j Job) Seconds() float64 {
 	if j.Alone() {
 		return j.Wall
 	}
-	return j.CPU / cores
+	return j.Wall / float64(MaxJobs(cores))
 }
 
 // Seconds estimates how long jobs take together on two cores, once they are compiled.

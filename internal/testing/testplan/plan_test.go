@@ -13,8 +13,8 @@ test 0.5 0.5 a TestStandard
 1    20  30  a TestExtended
 2    10  10  a (race)
 ci   8   9   e2e TestUpgrade
-2    300 300 e2e TestMirror
-3    200 200 e2e TestMirrorAgain
+2    300 450 e2e TestMirror
+3    200 300 e2e TestMirrorAgain
 3    40  40  e2e TestConsole
 `
 
@@ -78,9 +78,9 @@ func TestEachTestIsInOneJob(t *testing.T) {
 }
 
 func TestFaultsOfAPlanAreNamed(t *testing.T) {
-	err := load(t).Check()
-	if err != nil {
-		t.Fatal(err)
+	warnings, err := load(t).Check()
+	if err != nil || len(warnings) > 0 {
+		t.Fatal(warnings, err)
 	}
 	for _, c := range []struct{ file, text, want string }{
 		{"a/new_test.go", "package a; func TestNew(t T) { tiertest.Extended(t) }", "a TestNew is in no shard"},
@@ -90,22 +90,31 @@ func TestFaultsOfAPlanAreNamed(t *testing.T) {
 		{"a/new_test.go", "package a; func helper(t T) { tiertest.Extended(t) }", "outside a test's own body"},
 		{TableFile, exampleTable + "1 1 1 a TestGone", "there is no test a TestGone"},
 		{TableFile, exampleTable + "1 1 1 gone (race)", "there is no test gone (race)"},
-		{TableFile, exampleTable + "4 1 1 a TestShort", `has the group "4"`},
+		{TableFile, exampleTable + "5 1 1 a TestShort", `has the group "5"`},
 		{TableFile, exampleTable + "1 1 1 a TestStandard", "has two rows"},
 		{TableFile, exampleTable + "1 1 a TestShort", "want a group, two numbers"},
-		{TableFile, exampleTable + "test 600 1 a TestShort", `the group "test" takes 300 s`},
-		{TableFile, exampleTable + "3 1800 1 a TestShort", `the group "3" takes 1020 s`},
-		{ShardFile, "0", "want one of [1 2 3]"},
+		{TableFile, exampleTable + "test 1 903 a TestShort", `the group "test" takes 301 s`},
+		{TableFile, exampleTable + "4 1 3603 a TestShort", `the group "4" takes 1201 s`},
+		{ShardFile, "0", "want one of [1 2 3 4]"},
 		{SubjectsFile, "e2e/mirror* backup", "e2e TestConsole has no subject"},
 		{SubjectsFile, "e2e/* backup\ne2e/gone_test.go web", "e2e/gone_test.go matches no file"},
 		{SubjectsFile, "e2e/* gone", "gone: file does not exist"},
 	} {
 		p, err := Load(exampleTree(c.file, c.text))
 		if err == nil {
-			err = p.Check()
+			_, err = p.Check()
 		}
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
+func TestGroupOverItsBudgetIsAWarning(t *testing.T) {
+	for seconds, want := range map[int]int{960: 0, 961: 1, 1200: 1} {
+		warnings, err := load(t, TableFile, exampleTable+fmt.Sprintf("4 1 %d a TestShort", seconds*MaxJobs(cores))).Check()
+		if err != nil || len(warnings) != want {
+			t.Errorf("a shard of %d s: got the warnings %q and %v, want %d", seconds, warnings, err, want)
 		}
 	}
 }
@@ -142,12 +151,12 @@ func TestRecordMovesNoTest(t *testing.T) {
 1 20.0 30.0 a TestExtended
 test 50.0 50.0 a TestStandard
 test 0.2 0.2 b TestCheap
-1 400.0 400.0 b TestCostly
-3 0.1 0.1 b TestMarked
-3 0.5 60.0 b TestWaits
+4 400.0 400.0 b TestCostly
+1 0.1 0.1 b TestMarked
+1 0.5 60.0 b TestWaits
 3 0.1 0.1 e2e TestConsole
-2 300.0 300.0 e2e TestMirror
-3 200.0 200.0 e2e TestMirrorAgain
+2 300.0 450.0 e2e TestMirror
+3 200.0 300.0 e2e TestMirrorAgain
 ci 8.0 9.0 e2e TestUpgrade
 `, " ", "\t")
 	if got := string(p.Table()); got != want {

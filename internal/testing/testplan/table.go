@@ -26,7 +26,7 @@ const (
 )
 
 // Shards returns the groups of which a run of CI has one.
-func Shards() []Group { return []Group{"1", "2", "3"} }
+func Shards() []Group { return []Group{"1", "2", "3", "4"} }
 
 // These names stand for several tests of a package.
 const (

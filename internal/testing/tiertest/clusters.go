@@ -1,7 +1,6 @@
 package tiertest
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -18,8 +17,8 @@ import (
 const SlotsVariable = "ATOLL_CLUSTER_SLOTS"
 
 const (
-	// maxSlotWait ends a deadlock: a test can hold a slot while it waits in t.Parallel for tests that need one.
-	maxSlotWait = 2 * time.Minute
+	// maxSlotWait is longer than any test keeps a slot.
+	maxSlotWait = 10 * time.Minute
 	slotPoll    = 20 * time.Millisecond
 )
 
@@ -52,7 +51,7 @@ type slots struct {
 type holder struct {
 	sync.Mutex
 	users int
-	slot  *os.File // It is nil after a wait in vain.
+	slot  *os.File
 }
 
 // holderOf returns the nearest enclosing test that has its own slot, or else the top-level test.
@@ -80,8 +79,8 @@ func (s *slots) hold(t testing.TB, name string) {
 	if h.users == 0 {
 		begun := time.Now()
 		slot, err := s.acquire()
-		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("%s: %v", SlotsVariable, err)
+		if err != nil {
+			t.Fatalf("wait for a cluster slot: %v", err)
 		}
 		h.slot = slot
 		t.Logf("waited %.1f s for a cluster slot", time.Since(begun).Seconds())
@@ -94,7 +93,7 @@ func (h *holder) release() {
 	h.Lock()
 	defer h.Unlock()
 	h.users--
-	if h.users == 0 && h.slot != nil {
+	if h.users == 0 {
 		h.slot.Close()
 	}
 }
@@ -133,5 +132,5 @@ func lockAny(deadline time.Time, paths ...string) (*os.File, error) {
 		}
 		time.Sleep(slotPoll)
 	}
-	return nil, context.DeadlineExceeded
+	return nil, fmt.Errorf("none was free for %v; a test may hold one while it waits in t.Parallel", maxSlotWait)
 }

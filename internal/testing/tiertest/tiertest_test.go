@@ -79,7 +79,10 @@ func TestSlots(t *testing.T) {
 		time.AfterFunc(time.Second, first.end)
 		time.AfterFunc(3*time.Second, second.end)
 		defer hold(other, "one too many", 3*time.Second).end()
-		hold(one, "deadlocked", maxSlotWait).end()
+		begun := time.Now()
+		if slot, err := one.acquire(); err == nil || time.Since(begun) != maxSlotWait {
+			t.Errorf("with all slots taken, got %v and %v after %v", slot, err, time.Since(begun))
+		}
 		hold(&slots{}, "outside a run", 0).end()
 	})
 }
