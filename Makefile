@@ -11,7 +11,7 @@ PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 export GOFLAGS := $(shell GO=$(GO) && . scripts/goflags.sh 2>/dev/null && echo "$$GOFLAGS")
 
-.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race help test-all test-ci test-times next-shard nightly vulncheck packages fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s suites-shares lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-rules test-extended test-long last-release compile compile-race race help test-all test-ci test-times next-shard nightly vulncheck packages fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s suites-shares lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -62,24 +62,24 @@ test-short:       ## the short tests; installs nothing
 test-rules:       ## the repository's own rules: layers, shards, released interfaces, and the manual's names and references
 	@GO=$(GO) bash scripts/test.sh standard ./internal/testing/lint ./cmd/atoll
 
-test-ci: packages releases ## what CI runs after "test": an upgrade, power cuts, a shard, and slow tests of what has changed (needs root)
+test-ci: packages last-release ## what CI runs after "test": an upgrade, power cuts, a shard, and slow tests of what has changed (needs root)
 	@GO=$(GO) bash scripts/test.sh ci
 
-test-extended: packages releases ## all that "test" leaves out, without the race detector (needs root)
+test-extended: packages last-release ## all that "test" leaves out, without the race detector (needs root)
 	@GO=$(GO) bash scripts/test.sh extended
 
-test-all: packages releases ## every test of every shard, and those of "test" (needs root)
+test-all: packages last-release ## every test of every shard, and those of "test" (needs root)
 	@GO=$(GO) bash scripts/test.sh all
 
-test-long: releases ## every test at its full size
+test-long: last-release ## every test at its full size
 	@ATOLL_LONG=1 bash scripts/packages.sh
 	@GO=$(GO) bash scripts/test.sh long
 
-test-times: packages releases ## run the tests that .ci/tests.tsv lacks, or the suite in SUITE, and record their times there
+test-times: packages last-release ## run the tests that .ci/tests.tsv lacks, or the suite in SUITE, and record their times there
 	@GO=$(GO) bash scripts/test.sh -record $(or $(SUITE),new)
 
 next-shard:       ## advance .ci/shard; commit that with the first change after each landing
-	@shard=$$(cat .ci/shard) && echo $$((shard % 3 + 1)) | tee .ci/shard
+	@shard=$$(cat .ci/shard) && echo $$((shard % 4 + 1)) | tee .ci/shard
 
 nightly:          ## "test-all" on the disk, then "simulate", "simulate-bugs", "fuzz" and "vulncheck" (needs root)
 	@failed=; for target in test-all simulate simulate-bugs fuzz vulncheck; do \
@@ -92,11 +92,8 @@ vulncheck:        ## govulncheck, if its database answers; GOVULNDB names anothe
 compile:          # all packages, without their tests
 	GOGC=400 $(GO) build ./...
 
-first-release:    # the program of the first release, in the user's cache
-	@GO=$(GO) bash scripts/release.sh $$(head -n 1 scripts/released-commit) >/dev/null || [ $$? = 3 ]
-
-releases:         # the programs of all releases, in the user's cache
-	@for commit in $$(tac scripts/released-commit); do GO=$(GO) bash scripts/release.sh $$commit >/dev/null || [ $$? = 3 ] || exit; done
+last-release:     # the program of the last release, in the user's cache
+	@GO=$(GO) bash scripts/release.sh >/dev/null || [ $$? = 3 ]
 
 compile-race:     # what "race" links
 	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export $(or $(RACE),. ./cbd ./cmd/... ./internal/... ./mimei) >/dev/null

@@ -77,13 +77,13 @@ func nodeSpaces(s *server) (nodes []nodeSpace, use []float64) {
 	return out.Nodes, use
 }
 
-// A cluster that 0.3.0 filled is upgraded and gains a server. Its disks even out, and take what status promises.
+// A nearly full cluster gains a server. Its disks even out, and take what status promises.
 func TestFullClusterGainsAServer(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	const filled = 316
 	flags := []string{"--disk-limit", "400M", "--evict-after", "1s"}
-	c := &cluster{t: t, program: programOf(t, releases(t)[2])}
+	c := &cluster{t: t}
 	first := c.join("controller,node,gateway", flags...)
 	c.join("node", flags...)
 	c.join("node", flags...)
@@ -92,17 +92,9 @@ func TestFullClusterGainsAServer(t *testing.T) {
 		t.Fatal("the cluster is full too early")
 	}
 	c.whole(first, "old")
-	for _, s := range c.all {
-		s.stop()
-		s.program = atollPath
-		s.start()
-		c.healthy(first, 3)
-	}
-	first.finalize()
 	nodes, use := nodeSpaces(first)
 	t.Logf("use before: %.1f", use)
 
-	c.program = ""
 	c.join("node", flags...)
 	defer func() { t.Logf("use after: %.1f, of nodes %+v", use, nodes) }()
 	eventually(t, "use differs by 5 points at most", func() bool {

@@ -102,29 +102,3 @@ func TestKillDuringSwap(t *testing.T) {
 	stays.atoll("verify", "db0")
 	stays.atoll("verify", "db1")
 }
-
-// SWAPDB is refused while a server of 0.1.0 runs, and works once that server is upgraded.
-func TestSwapBesideRelease(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	need(t, "git")
-	c, ctx := &cluster{t: t}, t.Context()
-	addr := fmt.Sprint("127.0.0.1:", freePorts(t, 1))
-	c.program = releasedProgram(t) // Release 0.1.0 cannot join a cluster of a later format level.
-	first, older := c.join("controller,node,gateway", "--redis", addr), c.join("node,gateway", "--redis", "none")
-	first.stop()
-	first.program = atollPath
-	first.start()
-	r := dialNumbered(t, addr, 0)
-	eventually(t, "the key is set", func() bool { return r.Set(ctx, "k", "v", 0).Err() == nil })
-	if err := r.Do(ctx, "SWAPDB", 0, 1).Err(); err == nil || !strings.Contains(err.Error(), "runs an older release") {
-		t.Fatalf("beside the release: %v", err)
-	}
-	older.stop()
-	older.program = atollPath
-	older.start()
-	eventually(t, "the databases are swapped", func() bool { return r.Do(ctx, "SWAPDB", 0, 1).Err() == nil })
-	if v, err := dialNumbered(t, addr, 1).Get(ctx, "k").Result(); v != "v" {
-		t.Errorf("after the swap: %q, %v", v, err)
-	}
-}

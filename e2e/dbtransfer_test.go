@@ -64,6 +64,19 @@ func failsWith(t *testing.T, r result, want string) {
 	}
 }
 
+// Redis and Valkey store the expiry of hash fields differently, so an export is for one of them.
+func TestExportOfExpiringFields(t *testing.T) {
+	t.Parallel()
+	s := newRedisServer(t)
+	s.start()
+	s.client().Must("HSETEX", "h", "EXAT", "9999999999", "FIELDS", "1", "f", "v")
+	for header, flag := range map[string]string{"REDIS0012": "--valkey=false", "VALKEY080": "--valkey"} {
+		if file := s.atoll("db", "export", "db0", "-", flag); !strings.HasPrefix(file, header) {
+			t.Errorf("with %s the export is %q", flag, file)
+		}
+	}
+}
+
 // Data moves in and out through a server that is not the primary, for users with permission.
 func TestDatabaseTransfers(t *testing.T) {
 	t.Parallel()

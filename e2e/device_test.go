@@ -212,7 +212,7 @@ func TestDeviceOutlivesServers(t *testing.T) {
 	fs.mustDetach()
 }
 
-// A device outlives a server of 0.1.0 and its upgrade, and the command of 0.1.0 attaches volumes of a current server.
+// A device outlives a server of the last release and its upgrade, and that release's command attaches volumes of a current server.
 func TestDeviceAcrossReleases(t *testing.T) {
 	tiertest.Extended(t)
 	needRoot(t)

@@ -38,7 +38,7 @@ func TestOwnClientsOutliveTheirServer(t *testing.T) {
 }
 
 func testOwnClients(t *testing.T, hang bool) {
-	other, own := pairWithUser(t, atollPath, "alice")
+	other, own := pairWithUser(t, "alice")
 	own.atoll("fs", "create", "files")
 	own.atoll("fs", "create", "listed")
 	for name, cache := range map[string]string{"go": "writeback", "cbd": "writethrough", "python": "writethrough"} {
@@ -105,19 +105,6 @@ func (s *server) freeze() {
 	})
 }
 
-// A user's client also learns the servers of release 0.2.0.
-func TestGoClientOutlivesReleasedServer(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	_, own := pairWithUser(t, programOf(t, releases(t)[1]), "alice")
-	own.create("go", "16M")
-	own.atoll("chown", "alice", "go")
-	use := goVolumeClient(t, own)
-	must(t, use(1))
-	own.kill()
-	must(t, use(2))
-}
-
 // The CSI driver provisions and stages volumes while the only server that it was given is dead.
 func TestCSIOutlivesItsServer(t *testing.T) {
 	tiertest.Extended(t)
@@ -125,17 +112,17 @@ func TestCSIOutlivesItsServer(t *testing.T) {
 	if !isolated(t) {
 		return
 	}
-	_, own := pairWithUser(t, atollPath, "kubernetes", "--directory", "kubernetes")
+	_, own := pairWithUser(t, "kubernetes", "--directory", "kubernetes")
 	node := newPlugin(t, own, "a")
 	own.kill()
 	must(t, os.WriteFile(node.claim(t, "files", "shared", 64, "").use()+"/file", []byte("text"), 0o600))
 }
 
 // pairWithUser starts a whole server and a gateway, and adds a user with the password "secret".
-func pairWithUser(t *testing.T, program string, user ...string) (first, gateway *server) {
-	c := &cluster{t: t, nbd: true, program: program}
+func pairWithUser(t *testing.T, user ...string) (first, gateway *server) {
+	c := &cluster{t: t, nbd: true}
 	first, gateway = c.join("controller,node,gateway"), c.join("gateway")
-	if r := command(t, first.env, "secret\n", program, append([]string{"user", "add", "--server", first.socket()}, user...)...); r.code != 0 {
+	if r := command(t, first.env, "secret\n", atollPath, append([]string{"user", "add", "--server", first.socket()}, user...)...); r.code != 0 {
 		t.Fatal(r.err)
 	}
 	return first, gateway

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"io"
 	iofs "io/fs"
@@ -15,11 +16,17 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// packArchive writes the given files and directories below dir as a .tar.zst, without sockets, owners and times.
-func packArchive(t *testing.T, archive, dir string, roots ...string) {
+// archiveIndexFile is the entry that says, as JSON, what an archive must hold.
+const archiveIndexFile = "expected.json"
+
+// packArchive writes an index and the given files and directories below dir as a .tar.zst, without sockets, owners and times.
+func packArchive(t *testing.T, archive, dir string, index any, roots ...string) {
 	t.Helper()
+	text, err := json.MarshalIndent(index, "", "\t")
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(dir, archiveIndexFile), text, 0o600))
 	var headers []*tar.Header
-	for _, root := range roots {
+	for _, root := range append(roots, archiveIndexFile) {
 		must(t, iofs.WalkDir(os.DirFS(dir), root, func(name string, entry iofs.DirEntry, err error) error {
 			if err != nil {
 				return err
@@ -59,8 +66,23 @@ func packArchive(t *testing.T, archive, dir string, roots ...string) {
 	must(t, os.WriteFile(archive, packed.Bytes(), 0o644))
 }
 
-// unpackArchive unpacks what packArchive wrote into dir.
-func unpackArchive(t *testing.T, archive io.Reader, dir string) {
+// unpackArchive unpacks what packArchive wrote into dir, and decodes its index.
+func unpackArchive(t *testing.T, archive, dir string, index any) {
+	t.Helper()
+	packed, err := os.Open(archive)
+	if err != nil {
+		t.Fatalf("%v; run scripts/record-release.sh", err)
+	}
+	defer packed.Close()
+	unpackFiles(t, packed, dir)
+	text, err := os.ReadFile(filepath.Join(dir, archiveIndexFile))
+	must(t, err)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields() // A renamed field would otherwise go unchecked.
+	must(t, decoder.Decode(index))
+}
+
+func unpackFiles(t *testing.T, archive io.Reader, dir string) {
 	t.Helper()
 	decompressor, err := zstd.NewReader(archive, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(false))
 	must(t, err)

@@ -1,8 +1,6 @@
 package e2e_test
 
 import (
-	"bytes"
-	"encoding/json"
 	"maps"
 	"os"
 	"path/filepath"
@@ -10,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -18,32 +17,40 @@ import (
 func TestReleasedFiles(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	for _, commit := range releases(t) {
-		t.Run(commit[:7], func(t *testing.T) {
+	lastRelease(t)
+	for _, r := range releases {
+		t.Run(r.commit, func(t *testing.T) {
 			t.Parallel()
 			tiertest.OwnCluster(t)
-			if *recordArchives {
-				recordRelease(t, commit)
+			if program := recorder(r.archive()); program != "" {
+				t.Run("record", func(t *testing.T) { recordRelease(t, r, program) })
 			}
-			testReleasedFiles(t, commit)
+			testReleasedFiles(t, r)
 		})
 	}
 }
 
-func testReleasedFiles(t *testing.T, commit string) {
-	level := levelOf(t, commit)
-	s := newArchiveServer(t, level, "another")
-	index := s.unpack(commit)
+func testReleasedFiles(t *testing.T, r release) {
+	s := newArchiveServer(t, r.level, "another")
+	index := s.unpack(r)
 	if len(index.Remotes) > 0 {
-		restoreInNewCluster(t, s.dir, index.Remotes)
+		restoreInNewCluster(t, s.dir, index)
 	}
 
+	var provider *provider
+	if index.SignOn != nil {
+		provider = startProvider(t, index.SignOn.Issuer)
+	}
 	s.start()
 	s.finishPending()
 	s.verify("after the upgrade")
 	s.verifyAccess(index)
+	s.verifySettings(index)
+	if index.SignOn != nil {
+		s.verifySignOn(index.SignOn, provider)
+	}
 
-	s.finalizeFrom(level)
+	s.finalizeFrom(r.level)
 	s.expireField()
 	s.change(2)
 	if len(index.Encrypted) > 0 {
@@ -65,19 +72,9 @@ func testReleasedFiles(t *testing.T, commit string) {
 }
 
 // unpack gives a server that has not started yet the files of a release, and takes over what its media must hold.
-func (s *stored) unpack(commit string) (index archiveIndex) {
+func (s *stored) unpack(r release) (index archiveIndex) {
 	s.t.Helper()
-	archive, err := os.Open(archiveOf(commit))
-	if err != nil {
-		s.t.Fatalf("%v; run scripts/record-release.sh %s", err, commit[:7])
-	}
-	defer archive.Close()
-	unpackArchive(s.t, archive, s.dir)
-	text, err := os.ReadFile(filepath.Join(s.dir, archiveIndexFile))
-	must(s.t, err)
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields() // A renamed field would otherwise go unchecked.
-	must(s.t, decoder.Decode(&index))
+	unpackArchive(s.t, r.archive(), s.dir, &index)
 	s.mediaContents = index.Media
 	if s.buckets != nil {
 		s.buckets.bucketContents = *index.Buckets
@@ -103,14 +100,7 @@ func (s *stored) verifyAccess(index archiveIndex) {
 		}
 	}
 	if index.Locked != "" {
-		if r := s.try("rm", index.Locked); !strings.Contains(r.err, "is locked") {
-			s.t.Errorf("deleting %s: exit code %d: %s", index.Locked, r.code, r.err)
-		}
-	}
-	if index.Objects != nil {
-		c := s.buckets.client(s.buckets.Full)
-		index.Objects.verifyLocks(s.server, c)
-		index.Objects.verifyContents(s.t, c)
+		s.verifyLocks(index)
 	}
 	if index.Granted != "" {
 		env := environ(s.dir, "ATOLL_PASSWORD="+alicePassword)
@@ -120,16 +110,45 @@ func (s *stored) verifyAccess(index archiveIndex) {
 	}
 }
 
+// verifyLocks checks that the locked version and the locked objects are there, and cannot be deleted.
+func (s *stored) verifyLocks(index archiveIndex) {
+	s.t.Helper()
+	if r := s.try("rm", index.Locked); !strings.Contains(r.err, "is locked") {
+		s.t.Errorf("deleting %s: exit code %d: %s", index.Locked, r.code, r.err)
+	}
+	c := s.buckets.client(index.Buckets.Full)
+	index.Objects.verifyLocks(s.server, c)
+	index.Objects.verifyContents(s.t, c)
+}
+
+// verifySettings checks the cluster's settings, and that the compressed media still are compressed.
+func (s *stored) verifySettings(index archiveIndex) {
+	s.t.Helper()
+	for _, value := range index.Settings {
+		s.mentions(value, "config", "show")
+	}
+	for _, name := range index.Compressed {
+		if s.savedBytes(name) == 0 {
+			s.t.Errorf("%s has no compressed data", name)
+		}
+	}
+}
+
 // restoreInNewCluster restores the remotes of the archive that is unpacked in dir, and leaves them as they are.
-func restoreInNewCluster(t *testing.T, dir string, remotes map[string]storedRemote) {
-	s := newArchiveServer(t, 0, "new")
+func restoreInNewCluster(t *testing.T, dir string, index archiveIndex) {
+	s := newArchiveServer(t, catalog.Level, "new")
 	must(t, os.CopyFS(filepath.Join(s.dir, "remotes"), os.DirFS(filepath.Join(dir, "remotes"))))
 	s.start()
 	defer s.stop()
-	for _, name := range slices.Sorted(maps.Keys(remotes)) {
-		s.atoll(append([]string{"remote", "add", name, serverDir + "remotes/" + name, "--existing"}, remotes[name].Flags...)...)
+	for _, name := range slices.Sorted(maps.Keys(index.Remotes)) {
+		remote := index.Remotes[name]
+		s.atoll(append([]string{"remote", "add", name, serverDir + "remotes/" + name, "--existing"}, remote.Flags...)...)
 		s.atoll("remote", "restore", name, "--all")
-		s.mediaContents = remotes[name].Newest
+		s.mediaContents = remote.Newest
 		s.verifyContents("restored from the remote " + name)
+		if remote.Locks {
+			s.verifyLocks(index)
+			s.verifySignOnAccounts()
+		}
 	}
 }

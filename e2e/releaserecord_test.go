@@ -2,25 +2,29 @@ package e2e_test
 
 import (
 	"bytes"
-	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
-var recordArchives = flag.Bool("record", false, "with -run TestReleasedFiles/COMMIT, first record that release's archive")
+// recordVariable names a program. With it, the tests of stored data first let that program record each missing archive.
+const recordVariable = "ATOLL_RECORD"
+
+// recorder returns the program that is to record an archive, or "" if there is nothing to record.
+func recorder(archive string) string {
+	if _, err := os.Stat(archive); err == nil {
+		return ""
+	}
+	return os.Getenv(recordVariable)
+}
 
 // These are the entries of an archive, besides the data directory and the remotes.
 const (
-	archiveIndexFile = "expected.json"
-	clusterKeyFile   = "cluster.key"
-	remoteKeyFile    = "remotes/encrypted.key"
+	clusterKeyFile = "cluster.key"
+	remoteKeyFile  = "remotes/encrypted.key"
 )
 
 // archiveIndex says what an archive holds. Archives are kept as they were recorded, so keep the fields' names,
@@ -33,12 +37,17 @@ type archiveIndex struct {
 	Locked    string                  // This version is locked.
 	Objects   *lockedObjects          // The full key of Buckets reaches these versions.
 	Remotes   map[string]storedRemote // The key is the remote's name.
+
+	Compressed []string      // These media have compressed data.
+	SignOn     *storedSignOn // These users sign in at an identity provider.
+	Settings   []string      // "atoll config show" prints these values.
 }
 
 // storedRemote is a remote in the directory remotes/NAME.
 type storedRemote struct {
 	Flags  []string      // "atoll remote add" needs these.
 	Newest mediaContents // The newest copies hold this.
+	Locks  bool          // It also has the locked version, the locked objects and the users of single sign-on.
 }
 
 // newArchiveServer describes a server that keeps an archive small and its test quick.
@@ -49,7 +58,7 @@ func newArchiveServer(t *testing.T, level int, host string) *stored {
 	return s
 }
 
-func archiveOf(commit string) string { return "testdata/released/" + commit[:7] + ".tar.zst" }
+func (r release) archive() string { return "testdata/released/" + r.commit + ".tar.zst" }
 
 // numberedBlocks returns data that compress well. Each block begins and ends with the seed and its own number.
 func numberedBlocks(seed byte, n int) []byte {
@@ -62,54 +71,39 @@ func numberedBlocks(seed byte, n int) []byte {
 	return p[:n]
 }
 
-// recordRelease lets a release store all that its format level allows, kills it, and packs what it has left.
-func recordRelease(t *testing.T, commit string) {
-	level := levelOf(t, commit)
-	s := newArchiveServer(t, level, "recorded")
-	s.program = programOf(t, commit)
-	roots := []string{filepath.Base(s.data), "remotes", archiveIndexFile}
-	var index archiveIndex
+// recordRelease lets a release's program store all that it can, kills it, and packs what it has left.
+func recordRelease(t *testing.T, r release, program string) {
+	s := newArchiveServer(t, r.level, "recorded")
+	s.program = program
+	index := archiveIndex{Granted: "disk-clone", Locked: "locked@gold"}
 	s.start()
 	s.fill()
-	if level >= catalog.LevelGrants {
-		index.Granted = "disk-clone"
-		s.atoll("grant", index.Granted, "alice", "read")
-	}
-	if level >= catalog.LevelLockedVersions {
-		index.Locked = "locked@gold"
-		s.create("locked", "1M")
-		s.atoll("snapshot", index.Locked)
-		s.atoll("protect", index.Locked, "--until", "99y")
-	}
-	if level >= catalog.LevelObjectVersions {
-		index.Objects = fillLockedBucket(t, s.buckets.client(s.buckets.Full))
-	}
-	if level >= catalog.LevelEncryption {
-		index.Encrypted, roots = s.fillEncrypted(), append(roots, clusterKeyFile)
-	}
-	if level >= catalog.LevelCompression {
-		s.fillCompressed()
-	}
-	if level >= catalog.LevelRemotes {
-		index.Remotes = s.fillRemotes(index.Encrypted)
-	}
+	s.atoll("grant", index.Granted, "alice", "read")
+	s.create("locked", "1M")
+	s.writeVolume("locked", 0, s.generate(7, s.unit))
+	s.atoll("snapshot", index.Locked)
+	s.atoll("protect", index.Locked, "--until", "99y")
+	s.Volumes[index.Locked] = s.Volumes["locked"]
+	index.Objects = fillLockedBucket(t, s.buckets.client(s.buckets.Full))
+	index.Compressed = s.fillCompressed()
+	index.Encrypted = s.fillEncrypted()
+	index.Compressed = append(index.Compressed, s.fillCompressedVolume("secret-compressed"))
+
+	provider := startProvider(t, fmt.Sprintf("http://127.75.0.%d:7499", r.level)) // Each archive needs an address of its own.
+	index.SignOn = s.fillSignOn(provider)
+	s.atoll("config", "set", "webhook", provider.issuer+"/hook")
+	s.atoll("config", "set", "max-lock", "876000h")
+	index.Settings = []string{provider.issuer, "876000h"}
+	index.Remotes = s.fillRemotes(index)
 
 	s.change(1)
 	s.writeKeys("RPUSH tail:list a b\nHSET tail:hash f v\nSADD tail:set m\nZADD tail:zset 2.5 m\nXADD tail:stream 2-2 f v", "2 1 1 1 2-2")
 	s.Replies["LRANGE tail:list 0 -1\nHGETALL tail:hash\nSMEMBERS tail:set\nZSCORE tail:zset m\nXRANGE tail:stream - +"] = "a b f v m 2.5 2-2 f v"
-	if len(index.Encrypted) > 0 {
-		s.changeEncrypted(1)
-	}
+	s.changeEncrypted(1)
 	s.kill()
 
-	index.Media = s.mediaContents
-	if s.buckets != nil {
-		index.Buckets = &s.buckets.bucketContents
-	}
-	text, err := json.MarshalIndent(index, "", "\t")
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(s.dir, archiveIndexFile), text, 0o600))
-	packArchive(t, archiveOf(commit), s.dir, roots...)
+	index.Media, index.Buckets = s.mediaContents, &s.buckets.bucketContents
+	packArchive(t, r.archive(), s.dir, index, filepath.Base(s.data), "remotes", clusterKeyFile)
 }
 
 // fillEncrypted restarts the server with a cluster key, and returns an encrypted medium of each kind.
@@ -128,11 +122,28 @@ func (s *stored) fillEncrypted() []string {
 	return []string{"secret-disk", "secret-files", "secret-db"}
 }
 
-// fillCompressed stores a compressed volume. It follows fillEncrypted, so the volume is encrypted too.
-func (s *stored) fillCompressed() {
-	s.create("compressed", "2M", "--compress")
-	s.writeVolume("compressed", 0, s.generate(70, 2<<20))
-	s.awaitCompression("compressed", 1<<20)
+// fillCompressed returns a compressed volume with replicas, one with an erasure code, and a file system.
+func (s *stored) fillCompressed() []string {
+	const files = "compressed-files"
+	s.atoll("fs", "create", files, "--compress")
+	s.writeFile(files+":/large", s.generate(71, 4<<20))
+	names := []string{files, s.fillCompressedVolume("compressed"), s.fillCompressedVolume("compressed-coded", "--redundancy", "ec=2+1")}
+	eventually(s.t, "the file system is compressed", func() bool { return s.savedBytes(files) > 0 })
+	return names
+}
+
+func (s *stored) fillCompressedVolume(name string, flags ...string) string {
+	s.create(name, "2M", append(flags, "--compress")...)
+	s.writeVolume(name, 0, s.generate(70, 2<<20))
+	s.awaitCompression(name, 1<<20)
+	return name
+}
+
+// savedBytes returns how much compression saves of a medium of any kind.
+func (s *stored) savedBytes(name string) int64 {
+	var medium compressionJSON
+	s.ask(&medium, "info", name)
+	return medium.Compression.SavedBytes
 }
 
 // changeEncrypted is change for the media of fillEncrypted.
@@ -146,15 +157,12 @@ func (s *stored) changeEncrypted(round byte) {
 
 // fillRemotes copies media twice to a plain remote and to an encrypted one, so that the newest copies are incremental.
 // No medium is in both, so one cluster can restore both.
-func (s *stored) fillRemotes(encrypted []string) map[string]storedRemote {
+func (s *stored) fillRemotes(index archiveIndex) map[string]storedRemote {
 	run(s.t, s.program, "remote", "keygen", filepath.Join(s.dir, remoteKeyFile))
 	flags := map[string][]string{"plain": {"--unencrypted"}, "encrypted": {"--key-file", serverDir + remoteKeyFile}}
 	media := map[string][]string{
-		"plain":     {"disk", "disk-clone", "files", "db0"},
-		"encrypted": slices.Concat([]string{"files-clone"}, encrypted),
-	}
-	if s.buckets != nil {
-		media["plain"] = append(media["plain"], storedBucket)
+		"plain":     {"disk", "disk-clone", "files", "db0", storedBucket},
+		"encrypted": slices.Concat([]string{"files-clone", "locked", lockedBucket}, index.Encrypted, index.Compressed),
 	}
 	copyAll := func() {
 		for name := range flags {
@@ -164,13 +172,14 @@ func (s *stored) fillRemotes(encrypted []string) map[string]storedRemote {
 	for name := range flags {
 		s.atoll(append([]string{"remote", "add", name, serverDir + "remotes/" + name}, flags[name]...)...)
 	}
+	s.atoll("remote", "copy", "encrypted", index.Locked)
 	copyAll()
 	s.change(0)
 	s.changeEncrypted(3)
 	copyAll()
 	remotes := map[string]storedRemote{}
 	for name := range flags {
-		remotes[name] = storedRemote{Flags: flags[name], Newest: s.contentsOf(media[name])}
+		remotes[name] = storedRemote{Flags: flags[name], Newest: s.contentsOf(media[name]), Locks: slices.Contains(media[name], lockedBucket)}
 	}
 	return remotes
 }

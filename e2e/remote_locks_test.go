@@ -160,17 +160,12 @@ func TestRemoteLocksInAtoll(t *testing.T) {
 	r.atoll(r.add("vault", r.config.Address)...)
 	r.outlastItsKey(func() {
 		released := newServer(t)
-		released.program = programOf(t, releases(t)[3])
+		released.program = releasedProgram(t)
 		released.start()
 		released.atoll(r.add("vault", r.config.Address, "--existing")...)
 		released.atoll("remote", "prune", "vault")
 		released.atoll("remote", "restore", "vault", "--all")
 		wantSameVolume(released, "disk", r.server, "disk")
-
-		released.program = r.program // The new client talks to the old server.
-		if said := released.try("remote", "rule", "set", "other", "vault", "absent", "--keep", "daily=1", "--lock", "30d"); said.code == 0 || !strings.Contains(said.err, "locks nothing") {
-			t.Errorf("an old server has ignored --lock unnoticed: %s%s", said.out, said.err)
-		}
 		released.stop()
 	})
 }

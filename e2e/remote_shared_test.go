@@ -120,12 +120,12 @@ func sharedRetention(production, drill *server, store string) {
 	copyNext(1)
 }
 
-// This program and release 0.2.0 restore each other's copies, and its prune leaves labels alone.
+// This program and the last release restore each other's copies, and its prune leaves labels alone.
 func TestRemoteSharedWithRelease(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	released, current, dir := newServer(t), startServer(t), tempDir(t)
-	released.program = programOf(t, releases(t)[1])
+	released.program = releasedProgram(t)
 	released.start()
 	key := filepath.Join(dir, "key")
 	current.atoll("remote", "keygen", key)
@@ -148,26 +148,19 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 	if released.atoll("remote", "prune", "vault"); !labeled() {
 		t.Error("the label was pruned")
 	}
-	newClient := *released
-	newClient.program = current.program
-	newClient.refuses(1, "newer server", "remote", "restore", "vault", "--all", "--from", "01234567")
-	newClient.refuses(2, "either copies or all", "remote", "restore", "vault", "--all", "--live")
-	newClient.refuses(1, "--existing needs", "remote", "add", "typo", filepath.Join(dir, "typo"), "--unencrypted", "--existing")
 	released.atoll("remote", "restore", "vault", "--all")
 	current.atoll("remote", "restore", "vault", "--all")
-	wantSameVolume(released, "vm/current", current, "renamed")
+	wantSameVolume(released, "renamed", current, "renamed")
 	wantSameVolume(current, "vm/released", released, "vm/released")
 
-	// The release's prune keeps what only a clone needs, and its restore does not take the clone for the parent.
+	// The release's prune keeps what only a clone needs.
 	current.atoll("clone", "renamed", "clone")
 	current.atoll("remote", "copy", "vault", "clone")
 	current.atoll("remote", "rule", "rm", "nightly")
 	current.atoll("remote", "forget", "vault", "vm/current", "--yes")
 	released.atoll("remote", "prune", "vault")
-	said := released.try("remote", "restore", "vault", "--all")
-	if said.code == 0 || !strings.Contains(said.out+said.err, "format 2") {
-		t.Errorf("the release's restore: %+v", said)
+	for _, s := range []*server{released, current} {
+		s.atoll("remote", "restore", "vault", "clone", "--as", "again")
+		wantSameVolume(s, "again", current, "clone")
 	}
-	current.atoll("remote", "restore", "vault", "clone", "--as", "again")
-	wantSameVolume(current, "again", current, "clone")
 }

@@ -264,14 +264,14 @@ func TestPostgresOutlivesRestarts(t *testing.T) {
 	}
 }
 
-// A mount of release 0.3.0 has the cache lease. It keeps its files through an upgrade, and its locks hold against a new mount.
+// A mount of the last release keeps its files through an upgrade, and its locks hold against a new mount.
 func TestReleasedMountResumes(t *testing.T) {
 	tiertest.Extended(t)
 	needRoot(t)
 	need(t, "python3", "flock")
 	t.Parallel()
 	s := newServer(t)
-	s.program = programOf(t, releases(t)[2])
+	s.program = releasedProgram(t)
 	s.start()
 	s.atoll("fs", "create", "files")
 	old := startResident(t, mountAt(s, "files", "old"), "old")
@@ -281,9 +281,6 @@ func TestReleasedMountResumes(t *testing.T) {
 	old.works("after the upgrade")
 	if r := command(t, nil, "", "flock", "--nonblock", "--conflict-exit-code", "77", mountAt(s, "files", "new")+"/old/named", "true"); r.code != 77 {
 		t.Errorf("the old mount's file is not locked: %+v", r)
-	}
-	if r := s.try("mount", "--exclusive", "files", tempDir(t)); !strings.Contains(r.err, "finalize") {
-		t.Errorf("an exclusive mount before the upgrade is finalized: %+v", r)
 	}
 	old.works("beside a new mount")
 }

@@ -182,11 +182,6 @@ func newUpgrade(t *testing.T, released string) *upgrade {
 	for range upgradeServers {
 		u.redis = append(u.redis, fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1)))
 		u.join("controller,node,gateway", "--redis", u.redis[len(u.all)])
-		// Up to 0.3.0, a join beside a learner leaves a peer that restarted controllers keep dialing.
-		eventually(t, "the new controller votes", func() bool {
-			r := u.all[0].try("controller", "ls", "-o", "json")
-			return r.code == 0 && !regexp.MustCompile(`"learner":\s*true`).MatchString(r.out)
-		})
 	}
 	first := u.all[0]
 	u.healthy(first, upgradeServers)
@@ -245,14 +240,6 @@ func (u *upgrade) serveFrom(primary int) {
 	for i := range u.all {
 		u.checkUsers(i)
 	}
-}
-
-// addRule adds a store, unless it exists, and a rule for all media. It returns the first failure.
-func (u *upgrade) addRule(store string) result {
-	if r := u.all[0].try("remote", "add", "vault", store, "--unencrypted"); r.code != 0 && r.code != 4 {
-		return r
-	}
-	return u.all[0].try("remote", "rule", "set", "all", "vault", "--all", "--keep", longRule(0))
 }
 
 // checkUsers checks that a request keeps its user when a server forwards it.
@@ -357,6 +344,20 @@ func (s *server) finalizeFrom(level int) {
 	}
 }
 
+// refusesFormatLevel starts a server that is too old for its cluster, which must end and say why.
+func (s *server) refusesFormatLevel() {
+	s.t.Helper()
+	s.spawn()
+	select {
+	case <-s.done:
+	case <-time.After(patience):
+		s.t.Fatalf("the released server still runs after %v\n%s", patience, s.log.tail(20))
+	}
+	if s.cmd = nil; s.wait == nil || !strings.Contains(s.log.tail(20), "the cluster has format level ") {
+		s.t.Fatalf("the released server ends with %v\n%s", s.wait, s.log.tail(20))
+	}
+}
+
 // restart gives one server another program, and waits for the cluster's health.
 func (u *upgrade) restart(server int, program string) {
 	u.t.Helper()
@@ -408,15 +409,7 @@ func (u *upgrade) goBackAndForth(released string, level int) {
 	u.restart(2, released)
 	u.progress()
 	u.checkMedia()
-	u.underLoad(u.all[0].stop)
-	u.all[0].program = atollPath
-	u.underLoad(u.all[0].start)
-	if level == catalog.LevelEngineFormats { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
-		u.awaitUp(u.all[1], upgradeServers)
-		u.progress()
-		u.serveFrom(0)
-	}
-	u.healthy(u.all[0], upgradeServers)
+	u.restart(0, atollPath)
 	u.restart(1, atollPath)
 	u.restart(2, atollPath)
 	u.progress()
@@ -427,35 +420,10 @@ func (u *upgrade) goBackAndForth(released string, level int) {
 // back and is upgraded again before that. In each mixed state of the first upgrade both releases
 // are the primary once, and each server is the primary when it stops. No acknowledged write is
 // lost, users keep their permissions, and the HTTP routes answer as before.
-// The tests that follow do the same for the earlier releases.
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	testRollingUpgrade(t, lastRelease(t))
-}
-
-func TestRollingUpgradeFrom010(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	testRollingUpgrade(t, "97e7f2b")
-}
-
-func TestRollingUpgradeFrom020(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	testRollingUpgrade(t, "7e68920")
-}
-
-func TestRollingUpgradeFrom030(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	testRollingUpgrade(t, "ae67ab3")
-}
-
-func testRollingUpgrade(t *testing.T, commit string) {
-	need(t, "git")
-	released := programOf(t, commit)
-	level := levelOf(t, commit)
+	released, level := releasedProgram(t), lastRelease(t).level
 	u := newUpgrade(t, released)
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
@@ -471,37 +439,26 @@ func testRollingUpgrade(t *testing.T, commit string) {
 	u.each(func(w *recordWriter) { load.Go(func() { w.run(ctx, t, &u.fast) }) })
 
 	u.serveFrom(0)
-	before, store := routes(t, u.all[0]), tempDir(t)
-	tooNew := func() result { return u.addRule(store) }
-	hasRules := level >= catalog.LevelRules
-	if hasRules {
-		tooNew = func() result { return u.all[0].try("cluster", "finalize") }
-	}
+	before := routes(t, u.all[0])
 	for i := range u.all {
 		u.restart(i, atollPath)
 		u.serveFrom(i)
 		if i+1 < upgradeServers {
 			u.serveFrom(i + 1)
 			if level < catalog.Level {
-				u.advises(tooNew(), fmt.Sprintf("upgrade host%d (", i+2))
+				u.advises(u.all[0].try("cluster", "finalize"), fmt.Sprintf("upgrade host%d (", i+2))
 			} else {
 				u.all[0].finalizeFrom(level)
 			}
 		}
 	}
-	if !hasRules {
-		u.advises(tooNew(), "all servers are upgraded")
-	}
 	u.goBackAndForth(released, level)
 	u.underLoad(func() { u.all[0].finalizeFrom(level) })
-	if r := u.addRule(store); r.code != 0 {
-		t.Fatalf("a rule after the upgrade: %s", r.err)
-	}
+	u.all[0].atoll("remote", "add", "vault", tempDir(t), "--unencrypted")
+	u.all[0].atoll("remote", "rule", "set", "all", "vault", "--all", "--keep", longRule(0))
 	u.all[0].awaitGroup(0, upgradeVolume, upgradeFiles, upgradeDatabase)
 	for route, got := range routes(t, u.all[0]) {
-		// The releases differ in how they refuse a GET of the socket's root.
-		refusedStill := strings.HasPrefix(before[route], "404") && strings.HasPrefix(got, "405")
-		if got != before[route] && !refusedStill {
+		if got != before[route] {
 			t.Errorf("%s answers %q, in the release %q", route, got, before[route])
 		}
 	}

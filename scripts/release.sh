@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Prints the path of the last release's program, or of the given commit's, for the tests of compatibility.
+# Prints the path of the last release's program, for the tests of compatibility.
 # It is built from this repository's history once, into the user's cache.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commit=${1:-$(tail -n 1 scripts/released-commit)}
-commit=$(grep -m 1 "^$commit" scripts/released-commit || echo "$commit")
+commit=$(cat scripts/released-commit)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/$commit
 mkdir -p "$cache"
 exec 9<"$cache"

@@ -104,15 +104,13 @@ func TestReleasedGoAPI(t *testing.T) {
 				return
 			}
 			_, now := loadPackage(t, filepath.Join("../..", dir))
-			for release, data := range recorded(t, name+".api") {
-				released, err := gcexportdata.Read(bytes.NewReader(data), token.NewFileSet(), map[string]*types.Package{}, now.Path())
-				if err != nil {
-					t.Fatalf("%v; record the release again with scripts/record-release.sh", err)
-				}
-				for _, c := range apidiff.Changes(released, now).Changes {
-					if !c.Compatible {
-						t.Errorf("incompatible with release %s: %s", release, c.Message)
-					}
+			released, err := gcexportdata.Read(bytes.NewReader(recorded(t, name+".api")), token.NewFileSet(), map[string]*types.Package{}, now.Path())
+			if err != nil {
+				t.Fatalf("%v; record the release again with scripts/record-release.sh", err)
+			}
+			for _, c := range apidiff.Changes(released, now).Changes {
+				if !c.Compatible {
+					t.Errorf("incompatible with the last release: %s", c.Message)
 				}
 			}
 			for _, text := range internalTypes(now) {

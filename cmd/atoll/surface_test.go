@@ -52,31 +52,27 @@ func TestReleasedInterfaces(t *testing.T) {
 				}
 				return
 			}
-			for release, facts := range recorded(t, name+".txt") {
-				for line := range strings.Lines(string(facts)) {
-					if line = strings.TrimSpace(line); !have[line] {
-						t.Errorf("removed or changed since release %s: %s", release, line)
-					}
+			for line := range strings.Lines(string(recorded(t, name+".txt"))) {
+				if line = strings.TrimSpace(line); !have[line] {
+					t.Errorf("removed or changed since the last release: %s", line)
 				}
 			}
 		})
 	}
 }
 
-// recorded returns a file of each release's record, by commit.
-func recorded(t *testing.T, name string) map[string][]byte {
+// recorded returns a file of the last release's record.
+func recorded(t *testing.T, name string) []byte {
 	t.Helper()
-	commits, err := os.ReadFile("../../scripts/released-commit")
+	commit, err := os.ReadFile("../../scripts/released-commit")
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := map[string][]byte{}
-	for commit := range strings.FieldsSeq(string(commits)) {
-		if files[commit[:7]], err = os.ReadFile("testdata/released/" + commit[:7] + "/" + name); err != nil {
-			t.Fatalf("%v; run scripts/record-release.sh", err)
-		}
+	data, err := os.ReadFile(fmt.Sprintf("testdata/released/%.7s/%s", commit, name))
+	if err != nil {
+		t.Fatalf("%v; run scripts/record-release.sh", err)
 	}
-	return files
+	return data
 }
 
 // describeCommands lists commands, aliases and flags, hidden ones included. A command

@@ -107,17 +107,14 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// olderLevelRelease is 0.3.0. The manual finalizes an upgrade, so it must begin at a lower format level than this tree's.
-const olderLevelRelease = "ae67ab3"
-
 // provide copies the rarer programs that a page uses out of the cache, which its machine does not see.
 func (sh *shell) provide(t *testing.T, page string) {
 	copyAs := func(name, path string) { must(t, exec.Command("cp", path, sh.dir+"/programs/"+name).Run()) }
 	must(t, os.Mkdir(sh.dir+"/programs", 0o700))
 	if strings.Contains(page, "atoll-released") {
-		path, err := exec.Command("bash", "../../scripts/release.sh", olderLevelRelease).Output()
+		path, err := exec.Command("bash", "../../scripts/release.sh").Output()
 		if err != nil {
-			t.Skipf("release %s cannot be built: %v", olderLevelRelease, err)
+			t.Skipf("the last release cannot be built: %v", err)
 		}
 		copyAs("atoll-released", strings.TrimSpace(string(path)))
 	}

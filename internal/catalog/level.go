@@ -68,7 +68,7 @@ const (
 	LevelWebhook         = 7 // A cluster can have a webhook.
 	LevelLocate          = 7 // Process: it gives gateways the locations of data.
 
-	// Level 8 is not released yet.
+	// Release 0.5.0 has level 8.
 
 	LevelCompression    = 8 // Sealed data can be compressed: segment tables of version 6.
 	LevelLockedVersions = 8 // A version can be locked until a date, which older servers would not respect.
