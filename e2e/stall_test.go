@@ -210,7 +210,6 @@ func (st stall) clients(t *testing.T) (c *cluster, list []*prober) {
 
 func (st stall) run(t *testing.T) {
 	t.Parallel()
-	tiertest.OwnCluster(t)
 	c, list := st.clients(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

@@ -96,7 +96,7 @@ func TestExamples(t *testing.T) {
 			turn <- struct{}{}
 			defer func() { <-turn }()
 			t.Run(filepath.Base(name), func(t *testing.T) {
-				tiertest.OwnCluster(t)
+				tiertest.Cluster(t)
 				sh := startShell(t, bin)
 				sh.provide(t, string(text))
 				for _, s := range steps {

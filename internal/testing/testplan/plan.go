@@ -130,9 +130,11 @@ func (j Job) Single() bool { return j.Name == j.Tests[0].Name }
 // Extended reports whether the job is one test with the mark tiertest.Extended.
 func (j Job) Extended() bool { return j.Single() && j.Tests[0].Extended }
 
-// Alone reports whether the job needs the machine to itself. Its servers must keep up with real time.
+// Alone reports whether the job needs the machine to itself. Its servers must keep up with real time, or, in
+// TestCSIOutages, three clusters run in namespaces that have no slots.
 func (j Job) Alone() bool {
-	return j.Extended() && (j.Package == "e2e/chaos" || j.Package == "e2e/rig" || j.ID == ID{Package: "e2e", Name: "TestStalls"})
+	named := j.Package == "e2e" && (j.Name == "TestStalls" || j.Name == "TestCSIOutages")
+	return j.Extended() && (j.Package == "e2e/chaos" || j.Package == "e2e/rig" || named)
 }
 
 // cores is the size of the machine for which times are estimated.

@@ -16,27 +16,25 @@ import (
 // scripts/test.sh makes one for each run. Without it there is no limit.
 const SlotsVariable = "ATOLL_CLUSTER_SLOTS"
 
-const (
-	// maxSlotWait is longer than any test keeps a slot.
-	maxSlotWait = 10 * time.Minute
-	slotPoll    = 20 * time.Millisecond
-)
+const slotPoll = 20 * time.Millisecond
+
+// maxSlotWait is far longer than a test keeps a slot.
+func maxSlotWait() time.Duration {
+	if FullSize() {
+		return 3 * time.Hour
+	}
+	return 15 * time.Minute
+}
 
 // runSlots reads its variable before the tests begin, so that "go test" can reuse results of another run.
 var runSlots = &slots{dir: os.Getenv(SlotsVariable)}
 
 // Cluster waits until the run has a free slot for a test that starts servers, and keeps it until the test ends.
-// A test's further clusters and its subtests share that slot. Call it after t.Parallel.
+// The test's further clusters share that slot, and so do its subtests from then on. Call it after t.Parallel.
 //
 // The directories of t.TempDir are then removed only after the servers have stopped. Those of a subtest are
 // removed earlier, so a directory that a server keeps writing to, such as a remote, must come from t itself.
 func Cluster(t testing.TB) {
-	t.Helper()
-	runSlots.hold(t, runSlots.holderOf(t.Name()))
-}
-
-// OwnCluster is Cluster for a subtest that needs a slot beside its siblings. Its parent must hold none.
-func OwnCluster(t testing.TB) {
 	t.Helper()
 	runSlots.hold(t, t.Name())
 }
@@ -54,16 +52,15 @@ type holder struct {
 	slot  *os.File
 }
 
-// holderOf returns the nearest enclosing test that has its own slot, or else the top-level test.
-func (s *slots) holderOf(name string) string {
-	for {
-		_, holds := s.holders.Load(name)
-		parent, _, nested := strings.CutLast(name, "/")
-		if holds || !nested {
-			return name
+// holderOf returns the holder of the nearest enclosing test that has asked for a slot, or else a new one for this test.
+func (s *slots) holderOf(name string) *holder {
+	for test, nested := name, true; nested; test, _, nested = strings.CutLast(test, "/") {
+		if h, found := s.holders.Load(test); found {
+			return h.(*holder)
 		}
-		name = parent
 	}
+	h, _ := s.holders.LoadOrStore(name, new(holder))
+	return h.(*holder)
 }
 
 func (s *slots) hold(t testing.TB, name string) {
@@ -72,8 +69,7 @@ func (s *slots) hold(t testing.TB, name string) {
 	if s.dir == "" {
 		return
 	}
-	entry, _ := s.holders.LoadOrStore(name, new(holder))
-	h := entry.(*holder)
+	h := s.holderOf(name)
 	h.Lock()
 	defer h.Unlock()
 	if h.users == 0 {
@@ -104,7 +100,7 @@ func (s *slots) acquire() (*os.File, error) {
 	if err != nil || len(files) == 0 {
 		return nil, fmt.Errorf("%s has no slots", s.dir)
 	}
-	deadline := time.Now().Add(maxSlotWait)
+	deadline := time.Now().Add(maxSlotWait())
 	queue, err := lockAny(deadline, s.dir)
 	if err != nil {
 		return nil, err
@@ -132,5 +128,5 @@ func lockAny(deadline time.Time, paths ...string) (*os.File, error) {
 		}
 		time.Sleep(slotPoll)
 	}
-	return nil, fmt.Errorf("none was free for %v; a test may hold one while it waits in t.Parallel", maxSlotWait)
+	return nil, fmt.Errorf("none was free for %v; a test may hold one while it waits in t.Parallel", maxSlotWait())
 }

@@ -75,12 +75,12 @@ func TestSlots(t *testing.T) {
 		one, other := &slots{dir: dir}, &slots{dir: dir}
 		first := hold(one, "two/clusters", 0)
 		defer hold(other, "another process", 0).end()
-		second := hold(one, one.holderOf("two/clusters/subtest"), 0)
+		second := hold(one, "two/clusters/subtest", 0)
 		time.AfterFunc(time.Second, first.end)
 		time.AfterFunc(3*time.Second, second.end)
-		defer hold(other, "one too many", 3*time.Second).end()
+		defer hold(one, "two/sibling", 3*time.Second).end()
 		begun := time.Now()
-		if slot, err := one.acquire(); err == nil || time.Since(begun) != maxSlotWait {
+		if slot, err := one.acquire(); err == nil || time.Since(begun) != maxSlotWait() {
 			t.Errorf("with all slots taken, got %v and %v after %v", slot, err, time.Since(begun))
 		}
 		hold(&slots{}, "outside a run", 0).end()
