@@ -71,7 +71,7 @@ func unpackArchive(t *testing.T, archive, dir string, index any) {
 	t.Helper()
 	packed, err := os.Open(archive)
 	if err != nil {
-		t.Fatalf("%v; run scripts/record-release.sh", err)
+		t.Fatalf("%v; scripts/record-release.sh records the archives of the last release", err)
 	}
 	defer packed.Close()
 	unpackFiles(t, packed, dir)

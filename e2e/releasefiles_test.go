@@ -21,7 +21,6 @@ func TestReleasedFiles(t *testing.T) {
 	for _, r := range releases {
 		t.Run(r.commit, func(t *testing.T) {
 			t.Parallel()
-			tiertest.OwnCluster(t)
 			if program := recorder(r.archive()); program != "" {
 				t.Run("record", func(t *testing.T) { recordRelease(t, r, program) })
 			}
@@ -116,6 +115,9 @@ func (s *stored) verifyLocks(index archiveIndex) {
 	if r := s.try("rm", index.Locked); !strings.Contains(r.err, "is locked") {
 		s.t.Errorf("deleting %s: exit code %d: %s", index.Locked, r.code, r.err)
 	}
+	if sha256Of(s.readVolume(index.Locked)) != index.Media.Volumes[index.Locked] {
+		s.t.Errorf("%s differs", index.Locked)
+	}
 	c := s.buckets.client(index.Buckets.Full)
 	index.Objects.verifyLocks(s.server, c)
 	index.Objects.verifyContents(s.t, c)
@@ -128,8 +130,8 @@ func (s *stored) verifySettings(index archiveIndex) {
 		s.mentions(value, "config", "show")
 	}
 	for _, name := range index.Compressed {
-		if s.savedBytes(name) == 0 {
-			s.t.Errorf("%s has no compressed data", name)
+		if m := s.encodingOf(name); m.Compression.SavedBytes == 0 || (m.Redundancy == "ec=2+1") != (name == compressedCoded) {
+			s.t.Errorf("%s is stored as %+v", name, m)
 		}
 	}
 }
@@ -149,6 +151,11 @@ func restoreInNewCluster(t *testing.T, dir string, index archiveIndex) {
 		if remote.Locks {
 			s.verifyLocks(index)
 			s.verifySignOnAccounts()
+			for _, name := range index.Compressed {
+				if !s.encodingOf(name).Compress {
+					t.Errorf("%s is restored without compression", name)
+				}
+			}
 		}
 	}
 }

@@ -47,7 +47,7 @@ type archiveIndex struct {
 type storedRemote struct {
 	Flags  []string      // "atoll remote add" needs these.
 	Newest mediaContents // The newest copies hold this.
-	Locks  bool          // It also has the locked version, the locked objects and the users of single sign-on.
+	Locks  bool          // It also has the locked version, the locked objects, the compressed media and the users of single sign-on.
 }
 
 // newArchiveServer describes a server that keeps an archive small and its test quick.
@@ -122,13 +122,15 @@ func (s *stored) fillEncrypted() []string {
 	return []string{"secret-disk", "secret-files", "secret-db"}
 }
 
+const compressedCoded = "compressed-coded"
+
 // fillCompressed returns a compressed volume with replicas, one with an erasure code, and a file system.
 func (s *stored) fillCompressed() []string {
 	const files = "compressed-files"
 	s.atoll("fs", "create", files, "--compress")
 	s.writeFile(files+":/large", s.generate(71, 4<<20))
-	names := []string{files, s.fillCompressedVolume("compressed"), s.fillCompressedVolume("compressed-coded", "--redundancy", "ec=2+1")}
-	eventually(s.t, "the file system is compressed", func() bool { return s.savedBytes(files) > 0 })
+	names := []string{files, s.fillCompressedVolume("compressed"), s.fillCompressedVolume(compressedCoded, "--redundancy", "ec=2+1")}
+	eventually(s.t, "the file system is compressed", func() bool { return s.encodingOf(files).Compression.SavedBytes > 0 })
 	return names
 }
 
@@ -139,11 +141,15 @@ func (s *stored) fillCompressedVolume(name string, flags ...string) string {
 	return name
 }
 
-// savedBytes returns how much compression saves of a medium of any kind.
-func (s *stored) savedBytes(name string) int64 {
-	var medium compressionJSON
+type encodingJSON struct {
+	compressionJSON
+	Redundancy string
+}
+
+// encodingOf returns how a medium of any kind is compressed and erasure-coded.
+func (s *stored) encodingOf(name string) (medium encodingJSON) {
 	s.ask(&medium, "info", name)
-	return medium.Compression.SavedBytes
+	return medium
 }
 
 // changeEncrypted is change for the media of fillEncrypted.

@@ -95,7 +95,7 @@ type storedSignOn struct {
 	Issuer     string
 	Volume     string    // It belongs to uma.
 	Password   string    // Uma has got it by signing in from a terminal.
-	Expires    time.Time // The password ends then.
+	Expires    time.Time // The password ends then, after the longest life that a login can have.
 	Key        storedKey // It is uma's.
 	RemovedKey storedKey // It is that of gus.
 }

@@ -4,6 +4,7 @@
 # Run it as root, after changing that file or what the tests of the interfaces describe.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+[ "$(id -u)" = 0 ] || { echo "record-release: the archive of three servers needs root" >&2; exit 1; }
 commit=$(cat scripts/released-commit)
 GO=${GO:-go}
 source scripts/goflags.sh

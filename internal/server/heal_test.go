@@ -241,6 +241,16 @@ func testDrain(t *testing.T) {
 	})
 }
 
+// useRange returns the lowest and the highest share of a node that is in use.
+func useRange(s *Server) (low, high float64) {
+	low = 1
+	for _, n := range s.cat.State().Nodes {
+		use := float64(n.Report.Total-n.Report.Free-n.Report.Stray) / float64(max(1, n.Report.Total))
+		low, high = min(low, use), max(high, use)
+	}
+	return low, high
+}
+
 // A node that is added is filled from the others until all are about even.
 func TestBalance(t *testing.T) {
 	tiertest.Extended(t)
@@ -262,17 +272,9 @@ func testBalance(t *testing.T) {
 	if _, _, err := b.AddNode(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	spread := func() (low, high float64) {
-		low = 1
-		for _, n := range s.cat.State().Nodes {
-			use := float64(n.Report.Total-n.Report.Free-n.Report.Stray) / float64(max(1, n.Report.Total))
-			low, high = min(low, use), max(high, use)
-		}
-		return low, high
-	}
-	eventually(t, "uneven", func() bool { low, high := spread(); return high-low > 0.07 })
+	eventually(t, "uneven", func() bool { low, high := useRange(s); return high-low > 0.07 })
 	eventually(t, "even", func() bool {
-		low, high := spread()
+		low, high := useRange(s)
 		_, moves := memberOf(s, 6)
 		return high-low <= 0.06 && low > 0 && moves == 0
 	})
