@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -129,9 +130,10 @@ func (c *Cluster) report(m *member) {
 	c.must("report node", err)
 }
 
-// Report replaces what the catalog says of a node's disk.
+// Report replaces what the catalog says of a node's disk, and returns when the owners have seen that. It needs a bubble.
 func (c *Cluster) Report(id atoll.NodeID, r catalog.NodeReport) {
 	c.must("report node", c.admin.ReportNode(context.Background(), c.session, id, r))
+	synctest.Wait()
 }
 
 // MarkReverted records in the catalog that a node's disk went back in time.
