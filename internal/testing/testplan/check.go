@@ -10,7 +10,7 @@ import (
 
 // These budgets bound the estimated seconds of the parts of CI. With linters and compilers they make half an hour.
 const (
-	quickBudget    = 240
+	quickBudget    = 300
 	alwaysBudget   = 150
 	shardBudget    = 960
 	affectedBudget = 180

@@ -93,7 +93,7 @@ func TestFaultsOfAPlanAreNamed(t *testing.T) {
 		{TableFile, exampleTable + "5 1 1 a TestShort", `has the group "5"`},
 		{TableFile, exampleTable + "1 1 1 a TestStandard", "has two rows"},
 		{TableFile, exampleTable + "1 1 a TestShort", "want a group, two numbers"},
-		{TableFile, exampleTable + "test 1 903 a TestShort", `the group "test" takes 301 s`},
+		{TableFile, exampleTable + "test 1 1128 a TestShort", `the group "test" takes 376 s`},
 		{TableFile, exampleTable + "4 1 3603 a TestShort", `the group "4" takes 1201 s`},
 		{ShardFile, "0", "want one of [1 2 3 4]"},
 		{SubjectsFile, "e2e/mirror* backup", "e2e TestConsole has no subject"},
