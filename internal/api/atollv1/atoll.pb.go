@@ -12844,6 +12844,7 @@ type CreateUserRequest struct {
 	Strict        bool                   `protobuf:"varint,3,opt,name=strict,proto3" json:"strict,omitempty"`
 	Admin         bool                   `protobuf:"varint,4,opt,name=admin,proto3" json:"admin,omitempty"`
 	Viewer        bool                   `protobuf:"varint,5,opt,name=viewer,proto3" json:"viewer,omitempty"`        // as in User; it cannot be changed later
+	Adopt         bool                   `protobuf:"varint,6,opt,name=adopt,proto3" json:"adopt,omitempty"`          // the user gets what belongs to the name already, which is otherwise a reason to refuse it
 	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"` // as in User; it is created for the user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12910,6 +12911,13 @@ func (x *CreateUserRequest) GetAdmin() bool {
 func (x *CreateUserRequest) GetViewer() bool {
 	if x != nil {
 		return x.Viewer
+	}
+	return false
+}
+
+func (x *CreateUserRequest) GetAdopt() bool {
+	if x != nil {
+		return x.Adopt
 	}
 	return false
 }
@@ -20227,7 +20235,8 @@ type AccessKey struct {
 	Bucket        string                 `protobuf:"bytes,4,opt,name=bucket,proto3" json:"bucket,omitempty"` // empty: all of the user's buckets
 	Prefix        string                 `protobuf:"bytes,5,opt,name=prefix,proto3" json:"prefix,omitempty"` // of the keys of objects in that bucket
 	Created       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created,proto3" json:"created,omitempty"`
-	Expires       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires,proto3" json:"expires,omitempty"` // absent: never
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires,proto3" json:"expires,omitempty"`                                   // absent: never
+	BucketDeleted bool                   `protobuf:"varint,8,opt,name=bucket_deleted,json=bucketDeleted,proto3" json:"bucket_deleted,omitempty"` // its bucket is in the trash or gone; a later one of that name is out of its reach
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -20309,6 +20318,13 @@ func (x *AccessKey) GetExpires() *timestamppb.Timestamp {
 		return x.Expires
 	}
 	return nil
+}
+
+func (x *AccessKey) GetBucketDeleted() bool {
+	if x != nil {
+		return x.BucketDeleted
+	}
+	return false
 }
 
 type CreateAccessKeyRequest struct {
@@ -20409,6 +20425,7 @@ type CreateAccessKeyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *AccessKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	BucketMissing bool                   `protobuf:"varint,3,opt,name=bucket_missing,json=bucketMissing,proto3" json:"bucket_missing,omitempty"` // no bucket has the name yet; the key is for the first that its user creates
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -20455,6 +20472,13 @@ func (x *CreateAccessKeyResponse) GetSecret() string {
 		return x.Secret
 	}
 	return ""
+}
+
+func (x *CreateAccessKeyResponse) GetBucketMissing() bool {
+	if x != nil {
+		return x.BucketMissing
+	}
+	return false
 }
 
 type ListAccessKeysRequest struct {
@@ -22060,13 +22084,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x10EndLoginsRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\"\x13\n" +
-	"\x11EndLoginsResponse\"\xa7\x01\n" +
+	"\x11EndLoginsResponse\"\xbd\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x16\n" +
 	"\x06strict\x18\x03 \x01(\bR\x06strict\x12\x14\n" +
 	"\x05admin\x18\x04 \x01(\bR\x05admin\x12\x16\n" +
-	"\x06viewer\x18\x05 \x01(\bR\x06viewer\x12\x1c\n" +
+	"\x06viewer\x18\x05 \x01(\bR\x06viewer\x12\x14\n" +
+	"\x05adopt\x18\x06 \x01(\bR\x05adopt\x12\x1c\n" +
 	"\tdirectory\x18d \x01(\tR\tdirectory\"\x12\n" +
 	"\x10ListUsersRequest\"9\n" +
 	"\x11ListUsersResponse\x12$\n" +
@@ -22662,7 +22687,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eAddNodeRequest\"9\n" +
 	"\x0fAddNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\"\xe8\x01\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"\x8f\x02\n" +
 	"\tAccessKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1b\n" +
@@ -22670,7 +22695,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06bucket\x18\x04 \x01(\tR\x06bucket\x12\x16\n" +
 	"\x06prefix\x18\x05 \x01(\tR\x06prefix\x124\n" +
 	"\acreated\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x124\n" +
-	"\aexpires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"\xea\x01\n" +
+	"\aexpires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12%\n" +
+	"\x0ebucket_deleted\x18\b \x01(\bR\rbucketDeleted\"\xea\x01\n" +
 	"\x16CreateAccessKeyRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x16\n" +
@@ -22679,10 +22705,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04life\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04life\x12\x1b\n" +
 	"\timport_id\x18\t \x01(\tR\bimportId\x12#\n" +
 	"\rimport_secret\x18\n" +
-	" \x01(\tR\fimportSecret\"X\n" +
+	" \x01(\tR\fimportSecret\"\x7f\n" +
 	"\x17CreateAccessKeyResponse\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.atoll.v1.AccessKeyR\x03key\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x17\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12%\n" +
+	"\x0ebucket_missing\x18\x03 \x01(\bR\rbucketMissing\"\x17\n" +
 	"\x15ListAccessKeysRequest\"A\n" +
 	"\x16ListAccessKeysResponse\x12'\n" +
 	"\x04keys\x18\x01 \x03(\v2\x13.atoll.v1.AccessKeyR\x04keys\"(\n" +
