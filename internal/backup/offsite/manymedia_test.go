@@ -112,6 +112,10 @@ func TestRuleOverManyMedia(t *testing.T) {
 		}
 
 		fresh := newSite(t, s.store, "--memory=320M")
+		future := &atollv1.RestoreFromRemoteRequest{Remote: "vault", Live: true, At: timestamppb.New(time.Now().Add(time.Hour))}
+		if _, err := fresh.api.Remotes.RestoreFromRemote(t.Context(), future); !strings.Contains(fmt.Sprint(err), "in the future") {
+			t.Errorf("a restore as of the future: %v", err)
+		}
 		fresh.finish(fresh.api.Remotes.RestoreFromRemote(t.Context(), &atollv1.RestoreFromRemoteRequest{Remote: "vault", Live: true, At: timestamppb.New(between)}))
 		if open := len(fresh.Media().Handles()); open > fresh.Media().MaxVisited()+4 {
 			t.Errorf("the restore has left %d media open", open)

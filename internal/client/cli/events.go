@@ -109,7 +109,7 @@ func (a *App) printEvent(e *atollv1.Event) error {
 
 // eventLine is an event for people: "12:03:44  warn  node 3 is down".
 func eventLine(e *atollv1.Event) string {
-	parts := []string{e.Time.AsTime().Local().Format(time.DateTime), fmt.Sprintf("%-5s", e.Level)}
+	parts := []string{moment(e.Time.AsTime()), fmt.Sprintf("%-5s", e.Level)}
 	text := e.Text
 	switch {
 	case e.Object == "", e.Kind == "security" && strings.Contains(text, strconv.Quote(e.Object)):

@@ -116,7 +116,7 @@ func findVersion(r *atollv1.ListVersionsResponse, name string) *atollv1.Version 
 }
 
 // moment formats a time for people.
-func moment(t time.Time) string { return t.Local().Format(time.DateTime) }
+func moment(t time.Time) string { return formatUnambiguous(t.Local(), time.DateTime) }
 
 // Numbered names a version by its number, which has no second meaning.
 func Numbered(name string, v *atollv1.Version) string { return fmt.Sprintf("%s@%d", name, v.Number) }

@@ -37,3 +37,52 @@ func TestSpellingsOfTimes(t *testing.T) {
 		}
 	}
 }
+
+// A time that looks back never means one after now, and never one of two.
+func TestPastTimes(t *testing.T) {
+	for _, c := range []struct{ zone, now, text, want string }{
+		{"Europe/Berlin", "2027-01-10 00:04", "23:55", "2027-01-09T23:55:00+01:00"},
+		{"Europe/Berlin", "2027-01-10 00:04", "00:03", "2027-01-10T00:03:00+01:00"},
+		{"Europe/Berlin", "2027-01-10 00:04", "00:04:02", "2027-01-10T00:04:02+01:00"}, // The server's clock is ahead.
+		{"Europe/Berlin", "2027-01-10 00:04", "Jan 10 12:00", "2026-01-10T12:00:00+01:00"},
+		{"Europe/Berlin", "2027-01-10 00:04", "today 23:55", "is in the future"},
+		{"Europe/Berlin", "2027-01-10 00:04", "tomorrow", "is in the future"},
+		{"Europe/Berlin", "2027-01-10 00:04", "2030-01-01", "is in the future"},
+		{"Europe/Berlin", "2027-01-10 00:04", "2026-10-25 02:30", `"2026-10-25 02:30:00 +02:00" for the first time or "2026-10-25 02:30:00 +01:00"`},
+		{"America/New_York", "2026-11-01 09:00", "01:30", `"2026-11-01 01:30:00 -04:00" for the first time or "2026-11-01 01:30:00 -05:00"`},
+		{"Australia/Lord_Howe", "2026-04-06 09:00", "Apr 5 01:45", "occurs twice"},
+		{"Europe/Berlin", "2026-10-26 01:00", "02:30", "occurs twice"},
+		{"Europe/Berlin", "2026-10-25 09:00", "02:30 +02:00", "2026-10-25T02:30:00+02:00"},
+		{"Europe/Berlin", "2026-10-25 09:00", "02:30 CEST", "2026-10-25T02:30:00+02:00"},
+		{"Europe/Berlin", "2026-10-25 09:00", "03:00", "2026-10-25T03:00:00+01:00"},
+		{"Europe/Berlin", "2026-10-25 01:00", "02:30", "2026-10-24T02:30:00+02:00"},
+		{"Europe/Berlin", "2027-01-10 00:04", "2026-03-29 02:30", "does not exist"},
+	} {
+		zone, err := time.LoadLocation(c.zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		now, _ := time.ParseInLocation("2006-01-02 15:04", c.now, zone)
+		got, err := parseSince(c.text, now)
+		if err == nil && got.Format(time.RFC3339) != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%q at %s in %s: %v, %v; want %s", c.text, c.now, c.zone, got, err, c.want)
+		}
+	}
+}
+
+// Every time that a listing prints reads back as that instant, also in the hour that repeats.
+func TestPrintedTimesHaveOneMeaning(t *testing.T) {
+	zone, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := time.Date(2026, 10, 26, 12, 0, 0, 0, zone)
+	for then := time.Date(2026, 10, 25, 0, 0, 0, 0, zone); then.Hour() < 5; then = then.Add(20 * time.Minute) {
+		for _, layout := range []string{time.DateTime, "Jan _2 15:04"} {
+			text := formatUnambiguous(then, layout)
+			if got, err := parseSince(text, now); err != nil || !got.Equal(then) || strings.Contains(text, "+") != (then.Hour() == 2) {
+				t.Errorf("%v is printed as %q, which reads as %v, %v", then, text, got, err)
+			}
+		}
+	}
+}

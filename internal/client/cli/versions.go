@@ -226,7 +226,7 @@ func shortTime(t time.Time) string {
 	if t.Year() != time.Now().Year() {
 		return t.Format("Jan _2  2006")
 	}
-	return t.Format("Jan _2 15:04")
+	return formatUnambiguous(t, "Jan _2 15:04")
 }
 
 // clippedTable is table with the last column cut off at the width of a terminal.

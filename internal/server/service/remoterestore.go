@@ -111,6 +111,9 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 	if q.At != nil {
 		ch.At = q.At.AsTime()
 	}
+	if ch.At.After(ch.Now.Add(time.Minute)) { // The caller's clock may be a little ahead.
+		return ch, fmt.Errorf("restore as of %s: that time is in the future: %w", ch.At.Format(time.RFC3339), atoll.ErrInvalid)
+	}
 	asked := map[string]bool{}
 	for _, spec := range q.Copies {
 		name, _, _ := strings.Cut(spec, "@")
