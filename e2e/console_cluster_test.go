@@ -45,6 +45,14 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	b.seeIn(".parts", "Held by versions 48")
 	b.look("cluster-overview")
 
+	b.send("Network.setBlockedURLs", params{"urls": []string{"*/GetStatus"}}, nil)
+	b.seeIn(".headline", "Unknown")
+	b.see("server does not answer", "host1 ("+first.api()+")", "host3 ("+doomed.api()+")")
+	b.seeNo("Healthy", "host2 ("+asked.api()+")")
+	b.look("cluster-own-server-silent")
+	b.send("Network.setBlockedURLs", params{"urls": []string{}}, nil)
+	b.see("3 of 3 running")
+
 	c.whole(first, "disk") // A disk that stalled during the writes has left replicas to repair.
 	eventually(t, "the cluster can spare host3", func() bool { return first.try("host", "maintenance", "host3", "--dry-run").code == 0 })
 	b.open("#nodes")

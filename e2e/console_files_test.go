@@ -29,7 +29,10 @@ func consoleFiles(b *browser) {
 	b.click("Files")
 	b.see("This directory is empty")
 	b.click("New directory…")
-	b.fill("Name", "2024")
+	b.fill("Name", " ")
+	b.click("Create")
+	b.until(`document.querySelector('dialog input').validity.valueMissing`)
+	b.fill("Name", "2024 ") // Nobody would see that space.
 	b.submit("Create")
 	b.click("2024/")
 	b.step("loaded", "#files/"+name+":/2024")

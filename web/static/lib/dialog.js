@@ -49,6 +49,19 @@ function fieldElement({ name, label, value = '', type = 'text', options, placeho
 }
 
 /**
+ * Removes the spaces around what the user has typed, since nobody sees them in a name. An unchanged value keeps its own.
+ * @param {HTMLFormElement} form
+ * @param {Array<Field | false>} fields
+ */
+function trimInputs(form, fields) {
+  for (const field of fields) {
+    if (!field || field.options || (field.type ?? 'text') !== 'text') continue
+    const input = form.querySelector(`input[name="${CSS.escape(field.name)}"]`)
+    if (input instanceof HTMLInputElement && input.value !== field.value) input.value = input.value.trim()
+  }
+}
+
+/**
  * Opens a dialog.
  * @param {Question} question
  * @returns {Promise<boolean>} once it is closed: whether run succeeded
@@ -64,6 +77,8 @@ export function ask({ title, note, body, fields = [], columns, button = 'Save', 
     const onsubmit = async (/** @type {SubmitEvent} */ event) => {
       event.preventDefault()
       if (working) return
+      trimInputs(form, fields)
+      if (!form.reportValidity()) return
       working = true
       submit.ariaDisabled = 'true'
       cancel.textContent = stoppable ? 'Stop' : 'Hide'

@@ -1,5 +1,5 @@
 // The overview: health, capacity, history, and what goes on.
-import { call, stream } from '../../lib/api.js'
+import { call, stream, unreachable } from '../../lib/api.js'
 import { add, h, update } from '../../lib/dom.js'
 import { bytes, plural, shell } from '../../lib/format.js'
 import { poll, poller } from '../../lib/poll.js'
@@ -17,6 +17,9 @@ import { fetchHoldings, ownCard } from './own.js'
 
 /** @typedef {import('../nodes/types.js').Status} Status */
 /** @typedef {import('../../lib/dom.js').Child} Child */
+
+// A server answers within this time even without a quorum. A frozen one never does.
+const statusSeconds = 20
 
 /** @type {Record<string, string>} */
 const headlines = { healthy: 'Healthy', degraded: 'Degraded', critical: 'Critical: action required' }
@@ -55,6 +58,22 @@ function health(status, refresh) {
       ['Remotes', status.remotes?.map(({ name, media = 0, oldest }) => h('div', {},
         isAdmin() ? link('#remotes', name) : name, `: ${plural(media, 'medium', 'media')}`, oldest?.time && [', oldest copy ', when(oldest.time)]))],
     ]),
+  ]
+}
+
+/**
+ * Takes the place of the health while this server gives none.
+ * @param {import('../nodes/types.js').Server[]} servers as last reported
+ * @returns {Child[]}
+ */
+function unknownHealth(servers) {
+  const others = servers.filter(server => server.api && !server.answering)
+  return [
+    h('h2', {}, 'Health'),
+    h('div', { class: 'big headline warn' }, 'Unknown'),
+    h('p', {}, 'This console’s server does not answer.', others.length > 0 && ' Try the console of another server:'),
+    others.length > 0 && h('ul', {}, others.map(({ host, api }) =>
+      h('li', {}, h('a', { href: `${location.protocol}//${api}${location.pathname}` }, `${host} (${api})`)))),
   ]
 }
 
@@ -115,7 +134,19 @@ export async function homePage({ root, signal, params }) {
   add(root, pageHead('Overview'), own, h('div', { class: 'cards' }, state, capacity), first, work, charts, news)
 
   // The health has a poller of its own, so that it does not wait for calls that need a quorum.
-  const status = poller(5, signal, async () => update(state, ...health(await fetchStatus(signal), status.refresh)))
+  /** @type {import('../nodes/types.js').Server[]} */
+  let servers = []
+  const status = poller(5, signal, async () => {
+    const deadline = AbortSignal.timeout(statusSeconds * 1000)
+    try {
+      const now = await fetchStatus(AbortSignal.any([signal, deadline]))
+      servers = now.processes ?? []
+      update(state, ...health(now, status.refresh))
+    } catch (error) {
+      update(state, ...unknownHealth(servers))
+      throw deadline.aborted ? unreachable() : error
+    }
+  })
   const loadRest = async () => {
     const now = lastStatus()
     if (!now || now.stale) return [own, first, work, news].forEach(element => showIf(element, false))
