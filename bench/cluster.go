@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/retry"
@@ -90,7 +91,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if c.demo {
 		args = append([]string{"demo", "--dir", c.dir, "--nbd", "none", "--listen", c.address()}, c.args...)
 	}
-	cmd := c.group.command(c.bin, args...)
+	cmd := c.group.command(c.bin, rig.Override(args)...)
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.
 	cmd.Env = append(cmd.Env, c.env...)

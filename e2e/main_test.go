@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -267,7 +268,7 @@ func newServer(t *testing.T, args ...string) *server {
 	if !contains(args, "--redis") {
 		s.args = append(s.args, "--redis", "none")
 	}
-	s.args = append(s.args, args...)
+	s.args = rig.Override(append(s.args, args...))
 	s.env = environ(dir)
 	t.Cleanup(func() {
 		if s.cmd != nil {
@@ -340,7 +341,7 @@ func (s *server) start() {
 // spawn starts the process and does not wait.
 func (s *server) spawn(env ...string) {
 	s.t.Helper()
-	s.cmd = exec.Command(s.program, s.args...)
+	s.cmd = exec.Command(s.program, rig.Override(s.args)...)
 	s.cmd.Env = append(append([]string{}, s.env...), env...)
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/backup/remote/s3test"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -28,11 +29,11 @@ func TestRemoteLockedBucket(t *testing.T) {
 		proxy.SetToken(token)
 	}
 	add := func(name, address string, flags ...string) []string {
-		return append([]string{"remote", "add", name, address, "--unencrypted", "--credentials-file", file, "--profile=backup", "--proxy", proxy.Endpoint}, flags...)
+		return rig.Override(append([]string{"remote", "add", name, address, "--unencrypted", "--credentials-file", file, "--profile", "backup", "--proxy", proxy.Endpoint}, flags...))
 	}
 	renew("token1")
 	address := store.VersionedConfig(t, true).Address
-	s.refuses(2, "one of backup", add("vault", address, "--profile=")...)
+	s.refuses(2, "one of backup", add("vault", address, "--profile", "")...)
 	s.refuses(2, "host name", add("vault", address, "--virtual-host")...)
 	s.refuses(2, "login", add("vault", address, "--proxy", strings.Replace(proxy.Endpoint, "//", "//a:b@", 1))...)
 	s.refuses(3, "nothing at this address", add("vault", address, "--existing")...)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
@@ -83,7 +84,7 @@ func (s *server) launch() (wait func()) {
 		s.t.Fatal(err)
 	}
 	s.cmd = exec.Command(s.l.binary, "server", "--data", s.data(), "--listen", s.api, "--nbd", s.nbd, "--log-level", "warn", "--spare", "1")
-	s.cmd.Args = append(s.cmd.Args, s.args...)
+	s.cmd.Args = rig.Override(append(s.cmd.Args, s.args...))
 	s.cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+path, "XDG_RUNTIME_DIR="+s.dir)
 	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

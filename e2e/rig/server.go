@@ -92,7 +92,7 @@ func (s *Server) Spawn(env ...string) (<-chan struct{}, error) {
 	}
 	level := cmp.Or(os.Getenv("CHAOS_LOG_LEVEL"), "info")
 	args := []string{"server", "--data", s.Data, "--host", s.Name, "--listen", s.API(), "--log-level", level}
-	cmd := exec.Command(s.World.Program, slices.Concat(args, s.Args, s.joining)...)
+	cmd := exec.Command(s.World.Program, Override(slices.Concat(args, s.Args, s.joining))...)
 	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.Dir = s.Environ(append(env, s.Env...)...), s.log, s.log, s.Dir
 	if err := s.Within(cmd.Start); err != nil {
 		return nil, err

@@ -116,7 +116,10 @@ func Run(ctx context.Context, app *App, root *cobra.Command, args []string) int 
 	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
 		completeFlags(root) // it takes longer than most commands
 	}
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, err := checkRepeatedFlags(root, args)
+	if err == nil {
+		cmd, err = root.ExecuteContextC(ctx)
+	}
 	if err == nil {
 		return client.ExitOK
 	}

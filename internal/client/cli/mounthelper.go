@@ -51,6 +51,9 @@ func helperArgs(args []string) ([]string, error) {
 				case name == "server":
 					servers = append(servers, value)
 				case name == "timeout", name == "token-file", name == "ca-file":
+					if at := slices.Index(out, "--"+name); at >= 0 { // mount(8) lets the command line override fstab.
+						out = slices.Delete(out, at, at+2)
+					}
 					out = append(out, "--"+name, value)
 				case slices.Contains(ownToMount, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "X-"):
 				case len(servers) > 0 && name == o && strings.Contains(o, ":"): // This continues server=a,b.

@@ -18,6 +18,7 @@ func TestHelperArgs(t *testing.T) {
 		{`photos /mnt/p -o server="a:1,b:1",x-a:b`, "mount --quiet --server a:1,b:1 -- photos /mnt/p"},
 		{"photos /mnt/p -s -o rw,sideways,noexec", "mount --quiet --flags noexec -- photos /mnt/p"},
 		{"photos /mnt/p -o rw,allow_suid,dev", "mount --quiet --flags allow_suid,dev -- photos /mnt/p"},
+		{"photos /mnt/p -o timeout=5s,ro,timeout=9s", "mount --quiet --read-only --timeout 9s -- photos /mnt/p"},
 		{"photos", ""},
 	} {
 		got, err := helperArgs(strings.Fields(c.args))
