@@ -1474,7 +1474,8 @@ func (x *FinalizeUpgradeResponse) GetLevel() int32 {
 
 type ResumeDeletionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	DryRun        bool                   `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list what is due for deletion
+	DryRun        bool                   `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`             // only list the access and what is due for deletion
+	AccessOnly    bool                   `protobuf:"varint,2,opt,name=access_only,json=accessOnly,proto3" json:"access_only,omitempty"` // admit users and keys, but leave deletion paused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1516,14 +1517,22 @@ func (x *ResumeDeletionRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *ResumeDeletionRequest) GetAccessOnly() bool {
+	if x != nil {
+		return x.AccessOnly
+	}
+	return false
+}
+
 type ResumeDeletionResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`      // deletion was paused when the call began
-	Problems      []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`   // what status reports about the restore, until deletion is resumed
-	Due           []*DueDeletion         `protobuf:"bytes,3,rep,name=due,proto3" json:"due,omitempty"`             // only in a dry run; at most 1000
-	Omitted       int32                  `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`    // further entries of due
-	Unchecked     []string               `protobuf:"bytes,5,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // the errors of stores and media that the dry run could not read
-	Access        []string               `protobuf:"bytes,6,rep,name=access,proto3" json:"access,omitempty"`       // only in a dry run: the users, grants, keys and public buckets in force, in words
+	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`                                 // deletion was paused when the call began
+	Problems      []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`                              // what status reports about the restore, until deletion is resumed
+	Due           []*DueDeletion         `protobuf:"bytes,3,rep,name=due,proto3" json:"due,omitempty"`                                        // only in a dry run; at most 1000
+	Omitted       int32                  `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`                               // further entries of due
+	Unchecked     []string               `protobuf:"bytes,5,rep,name=unchecked,proto3" json:"unchecked,omitempty"`                            // the errors of stores and media that the dry run could not read
+	Access        []string               `protobuf:"bytes,6,rep,name=access,proto3" json:"access,omitempty"`                                  // only in a dry run: the users, grants, keys and public buckets to review, in words
+	AccessPaused  bool                   `protobuf:"varint,7,opt,name=access_paused,json=accessPaused,proto3" json:"access_paused,omitempty"` // only root's token was accepted when the call began
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1598,6 +1607,13 @@ func (x *ResumeDeletionResponse) GetAccess() []string {
 		return x.Access
 	}
 	return nil
+}
+
+func (x *ResumeDeletionResponse) GetAccessPaused() bool {
+	if x != nil {
+		return x.AccessPaused
+	}
+	return false
 }
 
 // DueDeletion is something that the present settings do not keep.
@@ -21087,16 +21103,19 @@ const file_atoll_proto_rawDesc = "" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"V\n" +
 	"\x17FinalizeUpgradeResponse\x12%\n" +
 	"\x0eprevious_level\x18\x01 \x01(\x05R\rpreviousLevel\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\x05R\x05level\"0\n" +
+	"\x05level\x18\x02 \x01(\x05R\x05level\"Q\n" +
 	"\x15ResumeDeletionRequest\x12\x17\n" +
-	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"\xd8\x01\n" +
+	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x1f\n" +
+	"\vaccess_only\x18\x02 \x01(\bR\n" +
+	"accessOnly\"\xfd\x01\n" +
 	"\x16ResumeDeletionResponse\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12-\n" +
 	"\bproblems\x18\x02 \x03(\v2\x11.atoll.v1.ProblemR\bproblems\x12'\n" +
 	"\x03due\x18\x03 \x03(\v2\x15.atoll.v1.DueDeletionR\x03due\x12\x18\n" +
 	"\aomitted\x18\x04 \x01(\x05R\aomitted\x12\x1c\n" +
 	"\tunchecked\x18\x05 \x03(\tR\tunchecked\x12\x16\n" +
-	"\x06access\x18\x06 \x03(\tR\x06access\"\x97\x01\n" +
+	"\x06access\x18\x06 \x03(\tR\x06access\x12#\n" +
+	"\raccess_paused\x18\a \x01(\bR\faccessPaused\"\x97\x01\n" +
 	"\vDueDeletion\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +

@@ -541,8 +541,8 @@ type ClusterServiceClient interface {
 	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
 	// the way back. It is refused while any server, running or not, is older.
 	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
-	// ResumeDeletion lets retention, schedules and expiry delete again, which a restore of the metadata
-	// has paused. It is UNAVAILABLE until the metadata is reconciled with the nodes.
+	// ResumeDeletion ends what a restore of the metadata has paused: it admits users and keys again, and lets
+	// retention, schedules and expiry delete. It is UNAVAILABLE until the metadata is reconciled with the nodes.
 	ResumeDeletion(context.Context, *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error)
 }
 
@@ -858,8 +858,8 @@ type ClusterServiceHandler interface {
 	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
 	// the way back. It is refused while any server, running or not, is older.
 	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
-	// ResumeDeletion lets retention, schedules and expiry delete again, which a restore of the metadata
-	// has paused. It is UNAVAILABLE until the metadata is reconciled with the nodes.
+	// ResumeDeletion ends what a restore of the metadata has paused: it admits users and keys again, and lets
+	// retention, schedules and expiry delete. It is UNAVAILABLE until the metadata is reconciled with the nodes.
 	ResumeDeletion(context.Context, *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error)
 }
 
