@@ -182,11 +182,22 @@ func (c *copier) attrsOf(st os.FileInfo) Attrs {
 	return a
 }
 
+// attrsWithoutACL is attrsOf for a file or a directory, whose ACL stays behind.
+func (c *copier) attrsWithoutACL(name string, st os.FileInfo) (Attrs, error) {
+	a := c.attrsOf(st)
+	acl, err := localACL(name)
+	*a.Mode = ModeWithoutACL(*a.Mode, acl)
+	return a, local(err)
+}
+
 // uploadDir hands what is in a directory to workers.
 func (c *copier) uploadDir(ctx context.Context, g *errgroup.Group, from, to string, st os.FileInfo) error {
-	a := c.attrsOf(st)
+	a, err := c.attrsWithoutACL(from, st)
+	if err != nil {
+		return err
+	}
 	if to != "" {
-		if err := c.try(ctx, func() error { return c.tree.Mkdir(ctx, to, Attrs{}, true) }); err != nil {
+		if err := c.prepareDir(ctx, to, *a.Mode); err != nil {
 			return err
 		}
 		c.mu.Lock()
@@ -273,8 +284,11 @@ func (c *copier) uploadFile(ctx context.Context, from, to string, st os.FileInfo
 			return err
 		}
 	}
+	a, err := c.attrsWithoutACL(from, st)
+	if err != nil {
+		return err
+	}
 	c.o.Begin(to, st.Size())
-	a := c.attrsOf(st)
 	if st.Size() <= PieceBytes {
 		buf := make([]byte, st.Size())
 		if _, err := io.ReadFull(f, buf); err != nil {
@@ -438,8 +452,11 @@ func localName(dir, p string) (string, error) {
 }
 
 func (c *copier) downloadDir(ctx context.Context, g *errgroup.Group, from, to string, top Entry) error {
-	if err := os.MkdirAll(to, 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(filepath.Clean(to)), 0o755); err != nil {
 		return local(err)
+	}
+	if err := prepareLocalDir(to, top.permWithoutACL(), os.Stat); err != nil {
+		return err
 	}
 	c.dirs = append(c.dirs, dirTime{to, c.attrsFrom(top)})
 	for e, err := range c.walk(ctx, from) {
@@ -451,7 +468,7 @@ func (c *copier) downloadDir(ctx context.Context, g *errgroup.Group, from, to st
 			return err
 		}
 		if e.Type == TypeDir {
-			if err := makeLocalDir(name); err != nil {
+			if err := prepareLocalDir(name, e.permWithoutACL(), os.Lstat); err != nil {
 				return err
 			}
 			c.dirs = append(c.dirs, dirTime{name, c.attrsFrom(e)})
@@ -463,20 +480,8 @@ func (c *copier) downloadDir(ctx context.Context, g *errgroup.Group, from, to st
 	return nil
 }
 
-// makeLocalDir makes a directory, not through a link that is there.
-func makeLocalDir(name string) error {
-	err := os.Mkdir(name, 0o700)
-	if errors.Is(err, os.ErrExist) {
-		st, serr := os.Lstat(name)
-		if serr == nil && st.IsDir() {
-			return nil
-		}
-	}
-	return local(err)
-}
-
 func (c *copier) attrsFrom(e Entry) Attrs {
-	mode := e.Perm()
+	mode := e.permWithoutACL()
 	a := Attrs{Mode: &mode, Time: e.Time}
 	if c.o.Owners {
 		a.Owner = &[2]uint32{e.UID, e.GID}

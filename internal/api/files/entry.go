@@ -56,6 +56,8 @@ type Entry struct {
 	Target  string    `json:"target,omitempty"` // of a symbolic link
 	RawPath []byte    `json:"raw_path,omitempty"`
 	RawTo   []byte    `json:"raw_target,omitempty"`
+	// ModeWithoutACL is the octal mode for a copy that loses the entry's ACL, if that is not Mode.
+	ModeWithoutACL string `json:"mode_without_acl,omitempty"`
 	// Versioned says that only S3 can replace or remove the entry, or something below it. It is set only on request.
 	Versioned bool `json:"versioned,omitempty"`
 }

@@ -160,7 +160,7 @@ func (c *copier) salvageWithin(ctx context.Context, src *Tree, from, to string, 
 		return done, c.goOn(ctx, src, src.called(from), cause)
 	}
 	if Clean(to) != "" {
-		if err := c.tree.Mkdir(ctx, to, Attrs{}, true); err != nil {
+		if err := c.prepareDir(ctx, to, top.permWithoutACL()); err != nil {
 			return done, c.goOn(ctx, src, src.called(from), err)
 		}
 	}

@@ -207,6 +207,7 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make) error {
 	}
 	if !p.got {
 		var err error
+		m.Mode &^= 0o77 // The directory gets its mode with its ACL, after its contents.
 		if p.attr, err = t.to.c.Make(p.dir, p.name, m); err != nil {
 			return err
 		}

@@ -120,11 +120,23 @@ func (q *request) entry(path string, a *fs.Attr) (files.Entry, error) {
 	case files.TypeFile:
 		e.ETag = etag(a)
 	}
+	if mode := q.modeWithoutACL(a); mode != a.Mode {
+		e.ModeWithoutACL = fmt.Sprintf("%04o", mode&0o7777)
+	}
 	if err == nil {
 		e.Versioned, err = q.isVersioned(path, a)
 	}
 	e.Pack()
 	return e, err
+}
+
+// modeWithoutACL is files.ModeWithoutACL for an inode. An ACL that cannot be read may keep out all but the owner.
+func (q *request) modeWithoutACL(a *fs.Attr) uint32 {
+	acl, err := q.c.GetXattr(a.Ino, files.ACLAttribute)
+	if err != nil && err != fs.ErrNoAttr {
+		return a.Mode &^ 0o77
+	}
+	return files.ModeWithoutACL(a.Mode, acl)
 }
 
 func typeOf(mode uint32) string {
