@@ -63,7 +63,7 @@ type mark struct {
 	Stream *rbdstream.Mark `json:"stream,omitempty"`
 }
 
-// CreateFile makes the file of an export with mode 0644. It fails with ErrExist,
+// CreateFile makes the file of an export with mode 0600. It fails with ErrExist,
 // leaving it alone, if path is there already, unless Resume is set and it is an
 // unfinished export. Call Finish in any case.
 func CreateFile(path string, o FileOptions) (*File, error) {
@@ -82,7 +82,7 @@ func CreateFile(path string, o FileOptions) (*File, error) {
 		}
 	}
 	var err error
-	f.f, err = os.OpenFile(path, os.O_WRONLY|flags, 0o644)
+	f.f, err = os.OpenFile(path, os.O_WRONLY|flags, 0o600)
 	switch {
 	case os.IsExist(err):
 		return nil, fmt.Errorf("export to %s: the file already exists; remove it or choose another name: %w", path, atoll.ErrExist)
@@ -203,7 +203,7 @@ func (f *File) mark(m mark) error {
 
 // replaceFile writes a small file so that a crash leaves the old or the new one.
 func replaceFile(path string, b []byte) error {
-	tmp, err := os.OpenFile(path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o644)
+	tmp, err := os.OpenFile(path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return writeErr(path, err)
 	}

@@ -692,7 +692,7 @@ func TestVerify(t *testing.T) {
 	}
 	var st syscall.Stat_t
 	must(t, syscall.Stat(path, &st))
-	if st.Blocks*512 > 64<<10 || st.Mode&0o777 != 0o644 {
+	if st.Blocks*512 > 64<<10 || st.Mode&0o777 != 0o600 {
 		t.Errorf("%d bytes on disk, mode %o", st.Blocks*512, st.Mode)
 	}
 	sums, err := os.ReadFile(path + ".crc32c")

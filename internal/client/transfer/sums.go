@@ -58,7 +58,7 @@ func openSums(path string, from *sumState) (*sums, error) {
 	if from != nil {
 		flags = 0
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|flags, 0o644)
+	f, err := os.OpenFile(path, os.O_WRONLY|flags, 0o600)
 	if os.IsExist(err) {
 		return nil, fmt.Errorf("write checksums to %s: the file already exists; remove it: %w", path, atoll.ErrExist)
 	}
