@@ -70,10 +70,16 @@ func (s imageShell) testImport(t *testing.T) {
 	s.fails(t, "atoll volume import - piped < d.qcow2", "--overwrite")
 	s.succeeds(t, "qemu-img create -f qcow2 huge.qcow2 60T; atoll volume import huge.qcow2 huge", "60 TiB imported from qcow2, 0 B of data")
 	for name, literal := range map[string]string{"a": "volume import --format raw", "b": "volume import --export-format 1", "c": "rbd import"} {
-		s.succeeds(t, "atoll "+literal+" d.qcow2 "+name+"; atoll volume export "+name+" - | cmp - d.qcow2", "")
+		s.succeeds(t, "atoll "+literal+" d.qcow2 "+name+"; atoll volume export "+name+" - --format raw | cmp - d.qcow2", "import this export with --format raw")
 	}
-	s.succeeds(t, "atoll volume export a a.raw.gz", "import this export with --format raw.gz")
-	s.fails(t, "atoll volume import a.raw.gz a --overwrite", "--format raw.gz or --format qcow2.gz")
+	// A disk that starts like an image comes back as it was, or is not exported.
+	for name, file := range map[string]string{"plain": "a.raw", "zipped": "a.raw.gz"} {
+		s.succeeds(t, "atoll volume export a "+file+"; atoll volume import "+file+" "+name+"; atoll rbd export "+name+" - | cmp - d.qcow2; stat -c mode=%a "+file+"; rm "+file, "mode=600")
+	}
+	for _, file := range []string{"a.img", "a.img.gz", "-"} {
+		s.fails(t, "atoll volume export a "+file, "an import would misread it")
+	}
+	s.fails(t, "atoll volume export disk b.raw --format qcow2", "would read that name as raw")
 	s.fails(t, "head -c 5000 d.qcow2 | atoll volume import - a --overwrite", "too large")
 	// The suggested command takes an awkward name, and overwrites nothing.
 	s.succeeds(t, `qemu-img convert -O vmdk d.img "./it's: a.vmdk"; gzip -k ./*.vmdk; echo keep > "it's: a.vmdk"`, "")

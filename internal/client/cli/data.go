@@ -43,7 +43,8 @@ func (a *App) volumeImport() *cobra.Command {
 		Long: `Create a volume from a disk image, which is recognized by its content: raw, qcow2,
 or an image with versions from Atoll or rbd, each plain or compressed with gzip,
 xz, zstd or bzip2. Other containers are refused with the command that converts
-them. --format raw takes the file's bytes as they are.
+them. --format raw, or a name that ends in .raw, takes the file's bytes as they
+are; .raw.gz and the like are only uncompressed.
 
 Holes and zeros use no space. The volume has the disk's size unless --size is
 larger. An export returns exactly that many bytes; NBD clients see the size

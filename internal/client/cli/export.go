@@ -28,7 +28,7 @@ type FileFlags struct {
 	resume, checksum bool
 	allowHoles       bool
 	compression      diskimage.Compression
-	warn             bool // if an import would mistake a raw export for another format
+	ifMisread        misreadAction
 }
 
 func (f *FileFlags) add(cmd *cobra.Command) {
@@ -97,10 +97,12 @@ func (a *App) volumeExport() *cobra.Command {
 qcow2, and other names are raw; .gz or .zst at the end compresses it. A name that
 promises another format is refused with the command that makes it. --format
 overrides the name; --format rbd writes an image with all versions, which rbd can
-also import.
+also import. If the disk's own bytes look like another format, a raw export
+needs a name with .raw, or --format raw.
 
-The file must not exist; it is sparse, and on stable storage when export returns.
-The export is a consistent point-in-time image, even while the volume is in use.`,
+The file must not exist; it is sparse, readable only by you, and on stable storage
+when export returns. The export is a consistent point-in-time image, even while
+the volume is in use.`,
 		Example: "  atoll volume export disk1 disk1.qcow2\n  atoll volume export disk1@monday monday.img.zst\n  atoll volume export disk1 disk1.rbd --format rbd",
 		Args:    f.args(1, "a name and an image file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -123,7 +125,8 @@ The export is a consistent point-in-time image, even while the volume is in use.
 			case versions && s.Version != "":
 				return client.Usagef("rbd's export format 2 has all versions; name the volume without one: %s", s.Name)
 			}
-			if f.warn = format.Container == diskimage.Raw; f.warn && want.Container == "" && strings.Contains(filepath.Base(f.Path)+".", ".rbd.") {
+			f.ifMisread = actionIfMisread(want, format, f.Path)
+			if format.Container == diskimage.Raw && want.Container == "" && strings.Contains(filepath.Base(f.Path)+".", ".rbd.") {
 				a.Hint("%s will be a raw image without versions; --format rbd includes them", f.Path)
 			}
 			var res transfer.Result
@@ -169,12 +172,10 @@ func (a *App) exportAs(ctx context.Context, m transfer.Image, s Spec, container 
 	if err != nil {
 		return res, err
 	}
+	if err := a.checkMisread(ctx, st, f); err != nil {
+		return res, errors.Join(err, st.Close())
+	}
 	err = a.Write(f, func(w io.Writer) (err error) {
-		if f.warn {
-			if err := a.warnIfAmbiguous(ctx, st, f.compression); err != nil {
-				return err
-			}
-		}
 		contents := transfer.Contents(st)
 		if container == diskimage.QCOW2 {
 			contents, err = diskimage.NewQCOW2File(st, func(add func(off, n int64) error) error { return transfer.ListData(ctx, st, add) })

@@ -99,6 +99,9 @@ func exportFormat(want diskimage.Format, volume, path string) (diskimage.Format,
 	case name.Filter != "":
 		return format, pipedExport(export+" - --format "+string(format.Container), name.Filter, path)
 	}
+	if read := importFormat(diskimage.Format{}, path); read.Container != "" && read != format && !format.Literal() {
+		return format, client.Usagef("export to %s: an import would read that name as %s, not as %s; choose another name", path, read, format)
+	}
 	return format, nil
 }
 
@@ -130,14 +133,52 @@ func pipedExport(export, filter, path string) error {
 		"end the name in .gz or .zst, or use a pipe: "+line)
 }
 
-// warnIfAmbiguous warns when an import would not recognize the raw export of a disk as raw.
-func (a *App) warnIfAmbiguous(ctx context.Context, disk diskimage.Disk, c diskimage.Compression) error {
-	raw, err := diskimage.LooksRaw(ctx, disk)
-	if err == nil && !raw {
-		a.Hint("the volume's own bytes look like an image or an archive; import this export with --format %s",
-			diskimage.Format{Container: diskimage.Raw, Compression: c})
+// importFormat fills in the requested format from a name with ".raw". The content must not decide there,
+// because a guest chooses the first bytes of its disk.
+func importFormat(want diskimage.Format, path string) diskimage.Format {
+	name := diskimage.ParseName(path)
+	readable := name.Filter == "" || name.Compression != ""
+	if want.Container != "" || name.Container != diskimage.Raw || !readable {
+		return want
 	}
-	return err
+	return diskimage.Format{Container: diskimage.Raw, Compression: cmp.Or(want.Compression, name.Compression)}
+}
+
+// misreadAction is what a raw export does if an import would take the disk's bytes for another format.
+type misreadAction int
+
+const (
+	misreadIgnore misreadAction = iota // The import will not look at them, or rbd's contract applies.
+	misreadWarn
+	misreadRefuse
+)
+
+func actionIfMisread(want, format diskimage.Format, path string) misreadAction {
+	switch {
+	case format.Container != diskimage.Raw, importFormat(diskimage.Format{}, path) == format:
+		return misreadIgnore
+	case want.Container == diskimage.Raw:
+		return misreadWarn
+	}
+	return misreadRefuse
+}
+
+// checkMisread applies f.ifMisread to a disk.
+func (a *App) checkMisread(ctx context.Context, disk diskimage.Disk, f FileFlags) error {
+	if f.ifMisread == misreadIgnore {
+		return nil
+	}
+	if raw, err := diskimage.LooksRaw(ctx, disk); raw || err != nil {
+		return err
+	}
+	const cause = "the volume's own bytes look like an image or an archive"
+	format := diskimage.Format{Container: diskimage.Raw, Compression: f.compression}
+	if f.ifMisread == misreadWarn {
+		a.Hint("%s; import this export with --format %s", cause, format)
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("export to %s: %s, so an import would misread it: %w", f.Path, cause, atoll.ErrInvalid),
+		fmt.Sprintf("end the name in .%s, or add --format %[1]s to both the export and the import", format))
 }
 
 // compressByName sets the compression of a diff or a database's dump from the file's name.

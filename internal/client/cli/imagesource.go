@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -105,6 +106,11 @@ func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format,
 		return err
 	}
 	defer closeFile()
+	if byName := importFormat(want, path); byName != want {
+		if want = byName; want.Literal() {
+			a.hintIfMisnamed(file)
+		}
+	}
 	src := file
 	if !want.Literal() {
 		var in *diskimage.Input
@@ -131,30 +137,39 @@ func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format,
 }
 
 // checkName compares what was found with what the path promises. The file may be misnamed or have lost its first
-// bytes, or a raw disk may start like an image. A mismatch is therefore an error when the import would overwrite a
-// volume.
+// bytes, so a mismatch is an error when the import would overwrite a volume. A device may hold an image, or a disk
+// that starts like one, and only the user knows which.
 func (a *App) checkName(src Source, path string, overwrite bool) error {
 	named, found := diskimage.ParseName(path), src.format()
 	if isDevice(path) && src.fileSize > 0 {
-		named.Format = diskimage.Format{Container: diskimage.Raw}
+		if found.Literal() {
+			return nil
+		}
+		return api.WithHint(fmt.Errorf("%s is a device that starts like %s: %w", src.name, found, atoll.ErrInvalid),
+			"say which it is: --format raw or --format "+found.String())
 	}
-	advice := "if it is a raw image, add --format " + found.String()
-	var misnamed bool
-	switch {
-	case named.Container == diskimage.Raw:
-		misnamed, advice = found != named.Format, fmt.Sprintf("say which it is: --format %s or --format %s", named.Format, found)
-	case found.Container == diskimage.Raw:
-		namedAsImage := named.Container != "" || named.Driver != ""
-		misnamed = namedAsImage || found.Literal() && named != (diskimage.Name{})
-	}
+	namedAsImage := named.Container != "" || named.Driver != ""
+	misnamed := found.Container == diskimage.Raw && (namedAsImage || found.Literal() && named != (diskimage.Name{}))
 	switch {
 	case !misnamed || src.Size == 0:
 		return nil
 	case overwrite:
-		return api.WithHint(fmt.Errorf("%s is %s by its content, but not by its name, so it may be damaged or misnamed: %w", src.name, found, atoll.ErrInvalid), advice)
+		return api.WithHint(fmt.Errorf("%s is %s by its content, but not by its name, so it may be damaged or misnamed: %w", src.name, found, atoll.ErrInvalid),
+			"if it is a raw image, add --format "+found.String())
 	}
 	a.Hint("%s is imported as %s, by its content and despite its name", src.name, found)
 	return nil
+}
+
+// hintIfMisnamed says so if a file that only its name makes raw could be read as another format.
+func (a *App) hintIfMisnamed(file Source) {
+	r, ok := file.Reader.(io.ReaderAt)
+	if !ok || file.Size <= 0 {
+		return
+	}
+	if in, err := diskimage.Open(io.NewSectionReader(r, 0, file.Size), file.Size, diskimage.Format{}); err == nil && !in.Format.Literal() {
+		a.Hint("%s is imported as raw, as its name says; if it is misnamed, import it with --format %s", file.name, in.Format)
+	}
 }
 
 func isDevice(path string) bool {
