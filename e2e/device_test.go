@@ -305,7 +305,7 @@ func TestDeviceIsFenced(t *testing.T) {
 	detachAtEnd(t, "disk", first, second)
 	for _, args := range [][]string{
 		{"restore", "disk@a"}, {"resize", "disk", "4M", "--shrink"}, {"import", file, "disk", "--overwrite"},
-		{"attach", "disk", "--exclusive", "--driver", "fuse"},
+		{"attach", "disk", "--driver", "fuse"},
 	} {
 		m := attachDevice(first, "disk")
 		args = append([]string{"volume"}, args...)
@@ -321,11 +321,15 @@ func TestDeviceIsFenced(t *testing.T) {
 		}
 		m.detach() // Detaching reports the unflushed write.
 	}
-	for _, flags := range [][]string{nil, {"--mount", first.dir}, {"--mount", first.dir, "--read-only"}} {
+	for _, flags := range [][]string{nil, {"--shared"}, {"--mount", first.dir}, {"--mount", first.dir, "--read-only"}} {
 		if r := first.try(append([]string{"volume", "attach", "disk"}, flags...)...); r.code != 6 {
 			t.Errorf("attach %v beside an exclusive device: %+v", flags, r)
 		}
 	}
+	second.atoll("volume", "detach", "disk")
+	shared := attachDevice(first, "disk", "--shared")
+	attachDevice(second, "disk", "--shared").mustDetach()
+	shared.mustDetach()
 }
 
 // The process behind a device has the rights of --user, although its socket would give it root's.

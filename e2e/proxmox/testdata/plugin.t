@@ -36,7 +36,7 @@ my @attach = attach($volume);
 sub attach ($name, $answer = undef) {
     my $link = "$dir/run/disks/$name";
     my $helper = sub (%io) { symlink $device->{device}, $link; $io{outfunc}->(taint(JSON::PP::encode_json($device))); 0 };
-    return ("volume attach $name --scope --wait-for-space --io-timeout 1000h --link $link" => $answer // $helper);
+    return ("volume attach $name --shared --scope --wait-for-space --io-timeout 1000h --link $link" => $answer // $helper);
 }
 
 sub put ($file, $text) {

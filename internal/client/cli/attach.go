@@ -91,6 +91,7 @@ const MaxIOTimeout = 1000 * time.Hour
 
 func (a *App) volumeAttach() *cobra.Command {
 	var o AttachOptions
+	var shared bool
 	cmd := &cobra.Command{
 		Use:   "attach NAME[@VERSION]",
 		Short: "Attach a volume as a local block device (needs root)",
@@ -101,9 +102,11 @@ replicas. While a server restarts or fails over, requests wait, for at most
 --io-timeout. With --wait-for-space they also wait while the cluster or a quota
 is full. A version is attached read-only.
 
+A writable device is the volume's only one on all machines, unless each is
+attached with --shared.
+
 --mkfs formats a volume that holds only zeros, keeps an existing file system,
-and refuses a volume with any other data. --mount mounts the file system, and
-implies --exclusive unless the device is read-only.`,
+and refuses a volume with any other data. --mount mounts the file system.`,
 		Example: "  sudo atoll volume attach disk1\n  sudo atoll volume attach disk1 --mkfs ext4 --mount /mnt/d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -129,6 +132,11 @@ implies --exclusive unless the device is read-only.`,
 			if o.ReadOnly && (o.Exclusive || o.Force) {
 				return client.Usagef("--exclusive and --force are for writable devices")
 			}
+			if shared && o.mount != "" && !o.ReadOnly {
+				return client.Usagef("--shared cannot be combined with --mount; mount a cluster file system yourself")
+			}
+			shared = shared || cmd.Flags().Changed("exclusive") && !o.Exclusive && o.mount == ""
+			o.Exclusive = !shared && !o.ReadOnly
 			if o.foreground && (o.mkfs != "" || o.mount != "") {
 				a.Hint("--foreground only serves the device: --mkfs and --mount have no effect")
 			}
@@ -142,7 +150,9 @@ implies --exclusive unless the device is read-only.`,
 	cmd.Flags().StringVar(&o.mount, "mount", "", "mount the device on this directory (created if missing)")
 	cmd.Flags().BoolVar(&o.ReadOnly, "read-only", false, "attach read-only")
 	cmd.Flags().StringVar(&o.Driver, "driver", DriverAny, "nbd (kernel driver), fuse (with a loop device) or any")
-	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines")
+	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines (the default)")
+	cmd.Flags().BoolVar(&shared, "shared", false, "admit other shared devices, for a cluster file system or a live migration")
+	cmd.MarkFlagsMutuallyExclusive("exclusive", "shared")
 	cmd.Flags().BoolVar(&o.Force, "force", false, forceUsage)
 	cmd.Flags().BoolVar(&o.scope, "scope", false, "keep the device when the systemd service or session that attached it ends")
 	cmd.Flags().StringVar(&o.link, "link", "", "keep a symbolic link to the device at this `path` while it is attached")
@@ -171,16 +181,12 @@ func (a *App) Attach(cmd *cobra.Command, volume string, o AttachOptions) error {
 		return api.WithHint(fmt.Errorf("volume %q is attached on %s, and would change under this mount: %w", volume, v.Attachments[i].Host, atoll.ErrBusy),
 			fmt.Sprintf("mount a version; or, if that machine is dead, run %q", "atoll volume fence "+volume))
 	}
-	o.Exclusive = (o.Exclusive || o.mount != "") && !o.ReadOnly
 	at, err := a.SpawnHelper(volume, o)
 	if err != nil {
 		return err
 	}
 	if o.Force {
 		a.hintFenced(volume, v.Attachments)
-	}
-	if at.ID == "" && (o.Exclusive || o.Force) {
-		a.Hint("the primary of %s runs release 0.1.0, which does not keep other machines from attaching it", volume)
 	}
 	if o.mkfs != "" {
 		err = a.formatIfBlank(cmd.Context(), v, at.Device, o.mkfs)
@@ -224,8 +230,8 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	if o.ReadOnly {
 		args = append(args, "--read-only")
 	}
-	if o.Exclusive {
-		args = append(args, "--exclusive")
+	if !o.Exclusive {
+		args = append(args, "--shared")
 	}
 	if o.Force {
 		args = append(args, "--force")

@@ -195,7 +195,8 @@ func (m *curveMap) mapImage(cmd *cobra.Command, image string) error {
 	if _, err := m.Volume(cmd, volume, true); err != nil {
 		return err
 	}
-	at, err := m.SpawnHelper(volume, cli.AttachOptions{Driver: cli.DriverAny, ReadOnly: m.flags["read-only"] != ""})
+	readOnly := m.flags["read-only"] != ""
+	at, err := m.SpawnHelper(volume, cli.AttachOptions{Driver: cli.DriverAny, ReadOnly: readOnly, Exclusive: !readOnly && m.flags["no-exclusive"] == ""})
 	if err != nil {
 		return err
 	}

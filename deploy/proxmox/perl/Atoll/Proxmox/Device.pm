@@ -63,10 +63,11 @@ sub attached_in ($directory) {
     return grep { -l path($_) } map { m{/(\Q$directory\E/[\w.-]+)\z}a } bsd_glob(path($directory) . '/*');
 }
 
-# attach returns the path of a working device. It never fences another host.
+# attach returns the path of a working device. It never fences another host. The device is shared,
+# because both hosts of a live migration have it, and Proxmox runs a guest on one at a time.
 sub attach ($name) {
     my $lock = lock_device($name);
-    my @command = ('volume', 'attach', $name, '--scope', '--wait-for-space', '--io-timeout', $IO_TIMEOUT, '--link', file_in('disks', $name));
+    my @command = ('volume', 'attach', $name, '--shared', '--scope', '--wait-for-space', '--io-timeout', $IO_TIMEOUT, '--link', file_in('disks', $name));
     my $version = $name =~ /@/ ? version_id($name) : undef;
     my $device = atoll(\@command, allow => 'EXIST', seconds => $ATTACH_SECONDS);
     if (!$device && is_current($name, $version)) {
