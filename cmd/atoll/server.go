@@ -34,9 +34,9 @@ catalog (etcd), three storage nodes under the data directory, and the gateways.
   127.0.0.1:10809  NBD (--nbd)
   127.0.0.1:6380   Redis (--redis)
 
-On loopback, NBD and Redis need no login by default, so every local user has
-full access to volumes and databases. Pass "none" to close either port. The two
-ports after --listen carry traffic between servers. S3 is served only with --s3.
+On loopback, root and the server's user and group need no login for NBD and
+Redis. Pass "none" to close either port. The two ports after --listen carry
+traffic between servers. S3 is served only with --s3.
 
 Every flag is also an environment variable (--disk-limit is ATOLL_DISK_LIMIT)
 and a key in the TOML file. "atoll server --show-config" prints the settings

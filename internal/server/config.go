@@ -104,8 +104,8 @@ type Config struct {
 	// Key is where the cluster keys for encryption at rest come from.
 	Key crypt.Source
 
-	// PrivateMetrics shows the metrics that name media to administrators only.
-	PrivateMetrics bool
+	// PrivateMetrics says who must log in to see the metrics that name media.
+	PrivateMetrics listen.Login
 
 	// How to reach the external etcd, and whether controllers compact and defragment it.
 	EtcdCA, EtcdCert, EtcdKey string
@@ -164,6 +164,27 @@ func boolean(field func(*Config) *bool) (func(*Config, string) error, func(*Conf
 		func(c *Config) string { return strconv.FormatBool(*field(c)) }
 }
 
+// loginSwitch is boolean for a setting that requires a login or turns it off, and that may be empty.
+func loginSwitch(field func(*Config) *listen.Login) (func(*Config, string) error, func(*Config) string) {
+	return func(c *Config, v string) error {
+			required, err := strconv.ParseBool(v)
+			switch {
+			case v == "":
+				*field(c) = listen.LoginUnlessTrusted
+			case err != nil:
+				return fmt.Errorf("want true or false: %w", atoll.ErrInvalid)
+			case required:
+				*field(c) = listen.LoginAlways
+			default:
+				*field(c) = listen.LoginNever
+			}
+			return nil
+		},
+		func(c *Config) string {
+			return map[listen.Login]string{listen.LoginAlways: "true", listen.LoginNever: "false"}[*field(c)]
+		}
+}
+
 func size(field func(*Config) *int64, parse func(string) (int64, error)) (func(*Config, string) error, func(*Config) string) {
 	return func(c *Config, v string) error {
 			n, err := parse(v)
@@ -218,7 +239,7 @@ func settings() []setting {
 	s, g = str(func(c *Config) *string { return &c.NBDSocket })
 	add("nbd-socket", "", "path of NBD's Unix socket (default: nbd.sock in the data directory)", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDAuth })
-	add("nbd-auth", "", "NBD access over TCP: users (each user's own volumes, by certificate or key) or open (any client that can connect) (default: open on loopback, otherwise users)", s, g)
+	add("nbd-auth", "", "NBD access over TCP: users (each user's own volumes, by certificate or key) or open (any client that can connect) (default: users, except for root and the server's user and group on loopback)", s, g)
 	s, g = str(func(c *Config) *string { return &c.TLSCert })
 	add("nbd-tls-cert", "", "certificate (PEM) for NBD instead of the cluster's; makes TLS mandatory on TCP", s, g)
 	s, g = str(func(c *Config) *string { return &c.TLSKey })
@@ -228,7 +249,7 @@ func settings() []setting {
 	s, g = str(func(c *Config) *string { return &c.Redis })
 	add("redis", "127.0.0.1:6380", "TCP address for Redis clients, or none; beyond loopback, clients must use TLS and log in as Atoll users", s, g)
 	s, g = str(func(c *Config) *string { return &c.RedisAuth })
-	add("redis-auth", "", "users makes Redis clients log in on loopback too (default: there, a client that does not log in is root)", s, g)
+	add("redis-auth", "", "users makes all Redis clients log in (default: on loopback, root and the server's user and group need not, and act as root)", s, g)
 	s, g = str(func(c *Config) *string { return &c.RedisAdvertise })
 	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --client-advertise)", s, g)
 	add("redis-ports", "21000-21999", "TCP ports for the databases that Sentinel clients ask for, one for each name, or none",
@@ -241,8 +262,8 @@ func settings() []setting {
 	add("s3-domain", "", "domain under which S3 clients may address a bucket as BUCKET.DOMAIN; repeatable: the certificate carries all", s, g).list = true
 	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
 	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis, S3 and NBD ports (NBD: at most 1024; API and S3: fewer if --memory is small)", s, g)
-	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
-	add("private-metrics", "false", "show the metrics that name media only to administrators and viewers who log in", s, g).boolean = true
+	s, g = loginSwitch(func(c *Config) *listen.Login { return &c.PrivateMetrics })
+	add("private-metrics", "", "true shows the metrics that name media only to administrators and viewers who log in, false to everybody (default: also to root and the server's user and group on loopback)", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.Join })
 	add("join", "", "API address of a server in the cluster to join; later, where to look for controllers whose addresses have changed", s, g)
 	s, g = str(func(c *Config) *string { return &c.Token })
@@ -307,7 +328,7 @@ func settings() []setting {
 	s, g = boolean(func(c *Config) *bool { return &c.AutoFinalize })
 	add("auto-finalize", "false", "finalize an upgrade as soon as all servers have it, which ends the way back; the leader's value applies", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.CurveAuth })
-	add("curve-auth", "", "authentication of Curve clients: trust (accept the stated user name) or strict (require a password) (default: trust on loopback, otherwise strict)", s, g)
+	add("curve-auth", "", "authentication of Curve clients: trust (accept the stated user name) or strict (require a password) (default: strict, except for root and the server's user and group on loopback)", s, g)
 	s, g = str(func(c *Config) *string { return &c.CurveRoot })
 	add("curve-root-password", "", "root's password for Curve clients while the user root has none (default: Curve's default password)", s, g).secret = true
 	s, g = str(func(c *Config) *string { return &c.CurveSizes })
@@ -570,11 +591,6 @@ func DemoConfig(dir string, nodes int, listen, nbdAddr, s3Addr, limit string) (*
 	}
 }
 
-// curveTrusts reports whether Curve's clients on TCP are believed who they are.
-func (c *Config) curveTrusts() bool {
-	return !listen.PolicyFor(loginChoice(c.CurveAuth), c.Listen).Login
-}
-
 // loginChoice reads the settings nbd-auth, redis-auth and curve-auth.
 func loginChoice(setting string) listen.Login {
 	switch setting {
@@ -583,7 +599,7 @@ func loginChoice(setting string) listen.Login {
 	case "open", "trust":
 		return listen.LoginNever
 	}
-	return listen.LoginBeyondLoopback
+	return listen.LoginUnlessTrusted
 }
 
 // hiddenSecret is shown in the place of a secret.

@@ -42,7 +42,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		s.s3,
 		mimeifront.New(mimeifront.Config{Origins: c.Origins}),
 		curvefront.New(curvefront.Config{
-			Trust: c.curveTrusts(), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,
+			Policy: listen.PolicyFor(loginChoice(c.CurveAuth), c.Listen), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,
 		}),
 	}
 }
@@ -76,15 +76,12 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 	return nil
 }
 
-// openGateways lists the gateways whose clients need no credential.
+// openGateways lists the gateways at which the operator has turned logins off.
 func (s *Server) openGateways() (open []health.OpenGateway) {
-	if s.cfg.curveTrusts() {
+	if loginChoice(s.cfg.CurveAuth) == listen.LoginNever {
 		open = append(open, health.OpenGateway{Name: "Curve", Addr: s.cfg.Listen, Flag: "--curve-auth strict"})
 	}
-	if addr := s.redis.Addr(); addr != "" && !listen.PolicyFor(loginChoice(s.cfg.RedisAuth), s.cfg.Redis).Login {
-		open = append(open, health.OpenGateway{Name: "Redis", Addr: addr, Flag: "--redis-auth users"})
-	}
-	if addr := s.nbd.Addr(); addr != "" && !listen.PolicyFor(loginChoice(s.cfg.NBDAuth), addr).Login && s.cfg.TLSCA == "" {
+	if addr := s.nbd.Addr(); addr != "" && loginChoice(s.cfg.NBDAuth) == listen.LoginNever && s.cfg.TLSCA == "" {
 		open = append(open, health.OpenGateway{Name: "NBD", Addr: addr, Flag: "--nbd-auth users"})
 	}
 	return open

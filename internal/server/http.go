@@ -20,10 +20,10 @@ import (
 func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
 	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
-		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
+		Metrics: health.MetricsHandler(s.reg, listen.PolicyFor(s.cfg.PrivateMetrics, s.cfg.Listen))}
 	o.Cluster, o.PeerGrant, o.Fencing = s.cluster.ID.String(), s.membership.PeerGrant, s.allFence
 	o.SignOn = s.signOn
-	o.TLS = listen.PolicyFor(listen.LoginBeyondLoopback, s.cfg.Listen).TLS
+	o.TLS = listen.PolicyFor(listen.LoginUnlessTrusted, s.cfg.Listen).TLS
 	if s.opts.Faults {
 		o.Demo = b
 	}

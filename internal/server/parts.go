@@ -79,6 +79,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.wg.Go(func() { s.quotas.Run(bg, s.jobs) })
 	s.onStop(s.neighbours.Close)
 	s.logins = auth.New(s.cat, s.home.Identity)
+	s.logins.Note = s.events.Note
 	s.wg.Go(func() { s.logins.Review(bg) })
 	copies := browse.New(browse.Options{Catalog: s.cat, Media: s.volumes, Memory: s.memory.Share(budget.Copies), Log: s.log, Registry: s.reg})
 	s.wg.Go(func() { copies.Run(bg) })

@@ -205,7 +205,7 @@ func TestRedisLoginOnLoopback(t *testing.T) {
 }
 
 func testRedisLoginOnLoopback(t *testing.T) {
-	cfg := testConfig(t, testDir(t), "--nbd", freePort(t))
+	cfg := testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "open", "--curve-auth", "trust")
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{})
 	succeeds(t)(s.control.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
@@ -220,7 +220,7 @@ func testRedisLoginOnLoopback(t *testing.T) {
 
 	found, err := loginAt(t, s, "alice", "a").Cluster.Diagnose(t.Context(), &atollv1.DiagnoseRequest{})
 	noError(t, err)
-	for _, flag := range []string{"--redis-auth users", "--nbd-auth users", "--curve-auth strict"} {
+	for _, flag := range []string{"--nbd-auth users", "--curve-auth strict"} {
 		if !strings.Contains(found.String(), flag) {
 			t.Errorf("doctor does not suggest %s: %v", flag, found)
 		}

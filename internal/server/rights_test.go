@@ -347,8 +347,8 @@ func testLogin(t *testing.T) {
 		}
 	}
 	doctor, err := carol.Cluster.Diagnose(ctx, &atollv1.DiagnoseRequest{})
-	if err != nil || !slices.ContainsFunc(doctor.Findings, func(f *atollv1.Finding) bool { return strings.Contains(f.Fix, "--curve-auth strict") }) {
-		t.Errorf("doctor says nothing of Curve's door: %v %v", doctor, err)
+	if err != nil || slices.ContainsFunc(doctor.Findings, func(f *atollv1.Finding) bool { return strings.Contains(f.Fix, "--curve-auth strict") }) {
+		t.Errorf("doctor warns of Curve's default, which trusts no other account: %v %v", doctor, err)
 	}
 	if _, err := carol.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk"}); err != nil {
 		t.Error(err)

@@ -2,9 +2,7 @@ package auth
 
 import (
 	"context"
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	"sync"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -18,10 +16,15 @@ import (
 type Service struct {
 	// Keys opens volumes for whoever has their address.
 	Keys Keys
+	// Note records an event. It may be replaced before the first login.
+	Note func(context.Context, catalog.Event)
 
 	lifetimes lifetimes
 	holders   *holders
 	users     func(context.Context) ([]catalog.User, error)
+
+	// Names without a password have a table of their own, so that invented ones cannot displace the records of users.
+	guesses, unknownNames guesses
 
 	cat      *catalog.Catalog
 	identity *pki.Identity
@@ -29,14 +32,8 @@ type Service struct {
 	hash     chan struct{} // This semaphore limits concurrent password hashing.
 	mu       struct {
 		sync.Mutex
-		verified map[string]login // The key is the user's name.
+		verified map[string]digest // The key is the user's name.
 	}
-}
-
-// login says that a password belongs to a stored hash.
-type login struct {
-	stored string
-	sum    [sha256.Size]byte
 }
 
 const (
@@ -48,35 +45,36 @@ const (
 func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
 	l := &Service{cat: cat, identity: identity, hash: make(chan struct{}, MaxHashing)}
 	l.users, l.holders, l.lifetimes.by = cat.Users, newHolders(cat), map[terms]context.Context{}
+	l.Note = func(context.Context, catalog.Event) {}
 	rand.Read(l.key[:])
-	l.mu.verified = map[string]login{}
+	l.mu.verified = map[string]digest{}
 	return l
 }
 
-// Verify checks a password as u.Verify does, and caches a success.
+// Verify checks a password as u.Verify does, and caches a success. After wrong passwords it waits (guesses).
 func (l *Service) Verify(ctx context.Context, u catalog.User, password string) error {
 	if u.SignOn != nil {
 		return l.verifyLogin(ctx, u, password)
 	}
-	mac := hmac.New(sha256.New, l.key[:])
-	mac.Write([]byte(password))
-	now := login{stored: u.Hash}
-	mac.Sum(now.sum[:0])
+	now := l.digestOf(u.Hash, password)
 	known := func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return u.Hash != "" && l.mu.verified[u.Name] == now
 	}
+	var err error
 	if known() {
-		api.Authenticated(ctx)
-		return nil
+		err = l.Attempt(ctx, u.Name, password, true)
+	} else {
+		err = l.attempt(ctx, &l.guesses, u.Name, now, func() error {
+			return l.Hashing(ctx, u.Name, func() error {
+				if known() { // Concurrent requests of one client need only one hash.
+					return nil
+				}
+				return u.Verify(password)
+			})
+		})
 	}
-	err := l.Hashing(ctx, u.Name, func() error {
-		if known() { // Concurrent requests of one client need only one hash.
-			return nil
-		}
-		return u.Verify(password)
-	})
 	if err != nil {
 		return err
 	}

@@ -15,9 +15,8 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 	u, err := l.cat.User(ctx, name)
 	noPassword := err == nil && u.Hash == ""
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || noPassword {
-		return api.Caller{}, wrong
-	}
-	if err == nil {
+		err = l.refuse(ctx, &l.unknownNames, name, password)
+	} else if err == nil {
 		err = l.Verify(ctx, u, password)
 	}
 	if err == nil {

@@ -19,6 +19,9 @@ import (
 // plain keys, and so does every owner while some server does not support bound keys. A grantee never gets a plain key,
 // and gets the server's socket, whose clients may do everything, only if there is no other address.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
+	if err := l.addLoopbackKeys(ctx, who, v); err != nil {
+		return err
+	}
 	owns := FromCaller(who).May(Manage, v.Owner)
 	if !owns && slices.ContainsFunc(v.Urls, func(address string) bool { return !isSocket(address) }) {
 		RemoveSockets(v)
@@ -37,8 +40,8 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 			return err
 		}
 		id, err := atoll.ParseMediumID(v.Id)
-		if err == nil && l.Keys.secret.Load() == nil { // This server's own NBD gateway asks for no keys.
-			err = l.Keys.Load(ctx, l.cat)
+		if err == nil {
+			err = l.loadKeys(ctx)
 		}
 		if err != nil {
 			return err
@@ -46,6 +49,37 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 		v.Urls[i] = address[:at] + l.Keys.issue(catalog.Medium{ID: id, Owner: v.Owner}, time.Now().Add(KeyLife), stamp)
 	}
 	return nil
+}
+
+// addLoopbackKeys gives plain keys to a caller on loopback whose account NBD does not trust, and takes away the
+// socket, which it cannot open. The primary cannot do that, because it does not see the caller's connection.
+func (l *Service) addLoopbackKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
+	lacksKey := func(address string) bool { return !isSocket(address) && !strings.Contains(address, "@@") }
+	if peer := api.PeerOf(ctx); !peer.Loopback || peer.Trusted || who.Member != "" || !slices.ContainsFunc(v.Urls, lacksKey) {
+		return nil
+	}
+	id, err := atoll.ParseMediumID(v.Id)
+	if err != nil {
+		return nil // Only a medium of this cluster has keys.
+	}
+	if err := l.loadKeys(ctx); err != nil {
+		return err
+	}
+	RemoveSockets(v)
+	for i, address := range v.Urls {
+		if lacksKey(address) {
+			v.Urls[i] += "@@" + l.Keys.Issue(catalog.Medium{ID: id, Owner: v.Owner}, time.Now().Add(KeyLife))
+		}
+	}
+	return nil
+}
+
+// loadKeys reads the secret of keys when it is first needed. A server whose clients are all trusted never needs it.
+func (l *Service) loadKeys(ctx context.Context) error {
+	if l.Keys.secret.Load() != nil {
+		return nil
+	}
+	return l.Keys.Load(ctx, l.cat)
 }
 
 func (l *Service) allServersBindKeys() bool {
@@ -74,6 +108,9 @@ func (l *Service) callersStamp(ctx context.Context, who api.Caller) (string, err
 
 // keyRight is findRight for a volume's key: a plain one, or that of a user who may still take the action.
 func (l *Service) keyRight(ctx context.Context, key string, act Action, what string, rec catalog.Medium) (Right, error) {
+	if err := l.loadKeys(ctx); err != nil {
+		return Right{}, err
+	}
 	now := time.Now()
 	if l.Keys.opens(rec, key, now, "") {
 		return Right{}.to(act, rec), nil

@@ -81,13 +81,14 @@ func (l *Listener) ConnState(c net.Conn, state http.ConnState) {
 }
 
 // ConnContext is for the field of that name of the http.Server that serves the listener. It tells the listener which
-// connections belong to authenticated users (api.Authenticated).
+// connections belong to authenticated users (api.Authenticated), and it calls WithPeer.
 func (l *Listener) ConnContext(ctx context.Context, c net.Conn) context.Context {
 	ctx = api.WithConnection(ctx, c)
 	counted := httpConnOf(c)
 	if counted == nil {
 		return ctx
 	}
+	ctx = WithPeer(ctx, c)
 	ctx = context.WithValue(context.WithValue(ctx, connIDKey{}, counted.id), httpConnKey{}, counted)
 	return api.OnAuthenticated(ctx, sync.OnceFunc(func() {
 		l.limit.update(counted, func() { counted.authenticated = true })

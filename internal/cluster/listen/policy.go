@@ -1,19 +1,28 @@
 package listen
 
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/atollstore/atoll/internal/api"
+)
+
 // Login is an operator's choice of whether a gateway's clients must authenticate.
 type Login int
 
-// A login is required on addresses other than loopback (the default), always, or never.
+// A login is required of all but the trusted accounts on loopback (the default), always, or never.
 const (
-	LoginBeyondLoopback Login = iota
+	LoginUnlessTrusted Login = iota
 	LoginAlways
 	LoginNever
 )
 
 // Policy is what clients must do before they are served.
 type Policy struct {
-	TLS   bool // TLS requires clients to encrypt.
-	Login bool // Login requires authentication. Without it, a client is trusted to be who the protocol says.
+	TLS bool // TLS requires clients to encrypt.
+	// Login requires all clients to authenticate, and Open none. With neither, it depends on the client: ask CheckTrust.
+	Login, Open bool
 }
 
 // PolicyFor returns the policy of a gateway that listens on addrs, as they are configured.
@@ -24,5 +33,20 @@ func PolicyFor(login Login, addrs ...string) Policy {
 	for _, addr := range addrs {
 		exposed = exposed || !Loopback(addr)
 	}
-	return Policy{TLS: exposed, Login: login == LoginAlways || login == LoginBeyondLoopback && exposed}
+	return Policy{TLS: exposed, Login: login == LoginAlways || login == LoginUnlessTrusted && exposed, Open: login == LoginNever}
+}
+
+var errLoginRequired = errors.New("every client of this address must log in")
+
+// CheckTrust returns nil if the client of a connection (WithPeer) is who it says, without a login. Otherwise the
+// error tells the client why not.
+func (p Policy) CheckTrust(ctx context.Context) error {
+	peer := api.PeerOf(ctx)
+	switch {
+	case p.Login:
+		return errLoginRequired
+	case p.Open || peer.Trusted:
+		return nil
+	}
+	return cmp.Or(peer.Distrust, errLoginRequired)
 }

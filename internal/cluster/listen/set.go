@@ -105,12 +105,12 @@ func (s *Set) Public(addr string, t Transport) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.serve(socket, t, PolicyFor(LoginBeyondLoopback, addr)), nil
+	return s.serve(socket, t, PolicyFor(LoginUnlessTrusted, addr)), nil
 }
 
 // Adopt is Public for a socket that the process has inherited.
 func (s *Set) Adopt(socket net.Listener, t Transport) *Listener {
-	return s.serve(socket, t, PolicyFor(LoginBeyondLoopback, host.AddrString(socket.Addr())))
+	return s.serve(socket, t, PolicyFor(LoginUnlessTrusted, host.AddrString(socket.Addr())))
 }
 
 func (s *Set) serve(socket net.Listener, t Transport, p Policy) *Listener {

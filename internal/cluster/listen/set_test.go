@@ -26,14 +26,14 @@ func TestPolicyFor(t *testing.T) {
 		addrs []string
 		want  Policy
 	}{
-		{LoginBeyondLoopback, []string{"127.0.0.1:1", "[::1]:1", "localhost:1"}, Policy{}},
-		{LoginBeyondLoopback, []string{"unix:/run/x"}, Policy{TLS: true, Login: true}},
-		{LoginBeyondLoopback, []string{"0.0.0.0:1"}, Policy{TLS: true, Login: true}},
-		{LoginBeyondLoopback, []string{":1"}, Policy{TLS: true, Login: true}},
-		{LoginBeyondLoopback, []string{"storage1:1"}, Policy{TLS: true, Login: true}},
-		{LoginBeyondLoopback, []string{"192.0.2.1:1", "127.0.0.1:1"}, Policy{TLS: true, Login: true}},
+		{LoginUnlessTrusted, []string{"127.0.0.1:1", "[::1]:1", "localhost:1"}, Policy{}},
+		{LoginUnlessTrusted, []string{"unix:/run/x"}, Policy{TLS: true, Login: true}},
+		{LoginUnlessTrusted, []string{"0.0.0.0:1"}, Policy{TLS: true, Login: true}},
+		{LoginUnlessTrusted, []string{":1"}, Policy{TLS: true, Login: true}},
+		{LoginUnlessTrusted, []string{"storage1:1"}, Policy{TLS: true, Login: true}},
+		{LoginUnlessTrusted, []string{"192.0.2.1:1", "127.0.0.1:1"}, Policy{TLS: true, Login: true}},
 		{LoginAlways, []string{"127.0.0.1:1"}, Policy{Login: true}},
-		{LoginNever, []string{"192.0.2.1:1"}, Policy{TLS: true}},
+		{LoginNever, []string{"192.0.2.1:1"}, Policy{TLS: true, Open: true}},
 	} {
 		if got := PolicyFor(c.login, c.addrs...); got != c.want {
 			t.Errorf("PolicyFor(%v, %v) = %+v, want %+v", c.login, c.addrs, got, c.want)

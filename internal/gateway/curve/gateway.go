@@ -74,6 +74,8 @@ type Options struct {
 	// RootPassword is root's while the cluster's user root has none of its own
 	// (DefaultRootPassword).
 	RootPassword string
+	// Attempt, if set, delays the result of a comparison with RootPassword, as auth.Service.Attempt does.
+	Attempt func(ctx context.Context, name, shown string, right bool) error
 	// Sizes are the lengths that volumes may have (CurveSizes).
 	Sizes Sizes
 	// PreciseOpen answers a refused open with its true code; Curve's clients
@@ -183,10 +185,21 @@ const maxBody = 64 << 10
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) { g.serve(w, r, g.o.Strict) }
 
-// Strict returns a handler for the same as g, but strict whatever the options
-// say, for addresses that others can reach.
-func (g *Gateway) Strict() http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, true) })
+// Distrusting returns a handler for the same as g, but strict whatever the options say for each request that check
+// fails. The error is added to the refusals of its login.
+func (g *Gateway) Distrusting(check func(context.Context) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		distrust := check(r.Context())
+		g.serve(w, r.WithContext(context.WithValue(r.Context(), distrustKey{}, distrust)), g.o.Strict || distrust != nil)
+	})
+}
+
+type distrustKey struct{}
+
+// distrustOf returns why the client of a request must prove its password, or nil.
+func distrustOf(ctx context.Context) error {
+	err, _ := ctx.Value(distrustKey{}).(error)
+	return err
 }
 
 // serve answers a request.

@@ -121,12 +121,15 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 		name = "unknown"
 	}
 	out := answer{"RequestId": newUUID()}
+	var distrust error // It is set if the login has failed.
 	err := act.check(q, known)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(r.Context(), snapDeadlineTimes*g.o.Deadline)
 		defer cancel()
 		if err = g.authenticateREST(ctx, r, q, strict); err == nil {
 			err = act.run(serving(ctx, q.Get("User")), g, name, q, out)
+		} else {
+			distrust = distrustOf(ctx)
 		}
 	}
 	code := snapCodeOf(err)
@@ -140,6 +143,9 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 	if code != snapOK {
 		g.o.Log.Debug("snapshot call refused", "call", name, "code", int(code), "err", err)
 		out = answer{"RequestId": out["RequestId"], "UUID": ""}
+	}
+	if distrust != nil { // Message is Curve's fixed text.
+		out["Reason"] = distrust.Error()
 	}
 	out["Code"], out["Message"] = strconv.Itoa(int(code)), snapMessage(code)
 	g.o.Metrics.done("snapshot", name, int(code), time.Since(start))

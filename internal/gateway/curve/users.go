@@ -45,11 +45,23 @@ func (g *Gateway) checkCaller(ctx context.Context, in *call) error {
 	case user.GetViewer():
 		return refuse(AuthFail, in.Owner+" is a viewer")
 	case in.Owner == rootUser && !user.GetHasPassword():
-		if subtle.ConstantTimeCompare([]byte(in.Password), []byte(g.o.RootPassword)) != 1 {
-			return refuse(AuthFail, "root's password is wrong")
-		}
+		return g.proveRoot(ctx, in.Password)
 	case in.Owner == rootUser || user.GetStrict():
 		return g.prove(ctx, in.Owner, in.Password)
+	}
+	return nil
+}
+
+// proveRoot checks a password against Options.RootPassword.
+func (g *Gateway) proveRoot(ctx context.Context, password string) error {
+	right := subtle.ConstantTimeCompare([]byte(password), []byte(g.o.RootPassword)) == 1
+	if g.o.Attempt != nil {
+		if err := g.o.Attempt(ctx, rootUser, password, right); err != nil && !errors.Is(err, atoll.ErrDenied) {
+			return err
+		}
+	}
+	if !right {
+		return refuse(AuthFail, "root's password is wrong")
 	}
 	return nil
 }
@@ -86,7 +98,11 @@ func (g *Gateway) prove(ctx context.Context, name, password string) error {
 		return refuse(AuthFail, name+" is a viewer")
 	}
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied) || errors.Is(err, atoll.ErrInvalid) {
-		return refuse(AuthFail, "the password of "+name+" is wrong")
+		text := "the password of " + name + " is wrong"
+		if distrust := distrustOf(ctx); distrust != nil {
+			text += " (" + distrust.Error() + ")"
+		}
+		return refuse(AuthFail, text)
 	}
 	return err
 }

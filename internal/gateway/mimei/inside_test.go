@@ -56,26 +56,6 @@ func TestIdleSessionsEnd(t *testing.T) {
 	})
 }
 
-// Who guesses passwords has to wait.
-func TestGuessing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var x tries
-		for i := range freeGuesses {
-			if err := x.may("anna"); err != nil {
-				t.Fatalf("guess %d: %v", i, err)
-			}
-			x.failed("anna")
-		}
-		if x.may("anna") == nil || x.may("bert") != nil {
-			t.Error("the wrong one waits")
-		}
-		time.Sleep(2 * time.Second)
-		if err := x.may("anna"); err != nil {
-			t.Errorf("after the wait: %v", err)
-		}
-	})
-}
-
 // Ids never change: clients have stored them.
 func TestIds(t *testing.T) {
 	if id := midOf("uid", "app", "ext", "mark"); id != "L7I8o6BDIRi7caTCx3e251Zely8" {

@@ -70,7 +70,6 @@ type Service struct {
 	clock     *clock.Clock
 	log       *slog.Logger
 	functions map[string]function
-	tries     tries
 	memory    *budget.Share
 	anonymous *budget.Share
 	listings  *budget.Part

@@ -3,7 +3,6 @@ package mimei
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -154,18 +153,13 @@ func (c calls) Login(ctx context.Context, pa ...string) (*mimei.LoginReply, erro
 	case len(pa) == 3 && pa[2] != "byname" && pa[2] != "" || len(pa) > 3:
 		return nil, fail(mimei.ErrArg, `want nothing, a passport, or name and password, and "byname" behind them at most`)
 	}
-	if err := c.s.tries.may(pa[0]); err != nil {
-		return nil, err
-	}
 	u, err := c.s.backend.Login(ctx, pa[0], pa[1])
 	if errors.Is(err, atoll.ErrDenied) {
-		c.s.tries.failed(pa[0])
 		return nil, fail(mimei.ErrAuth, "the name or the password is wrong")
 	}
 	if err != nil {
 		return nil, err
 	}
-	c.s.tries.succeeded(pa[0])
 	uid, err := c.s.uid(ctx, u.Name)
 	if err != nil {
 		return nil, err
@@ -237,52 +231,4 @@ func (c calls) Register(ctx context.Context, par ...string) (string, error) {
 		return "", err
 	}
 	return c.s.uid(ctx, who.Name)
-}
-
-// tries slows down those who guess passwords.
-type tries struct {
-	mu    sync.Mutex
-	names map[string]*guesses
-}
-
-type guesses struct {
-	n     int
-	until time.Time
-}
-
-const (
-	freeGuesses = 5 // before there is a wait
-	maxGuessed  = 10_000
-)
-
-// may refuses a name for which too many passwords were wrong.
-func (t *tries) may(name string) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if g := t.names[name]; g != nil && time.Now().Before(g.until) {
-		return fail(mimei.ErrAuth, "too many wrong passwords; try again in %v", time.Until(g.until).Round(time.Second)+time.Second)
-	}
-	return nil
-}
-
-func (t *tries) failed(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.names == nil || len(t.names) >= maxGuessed {
-		t.names = map[string]*guesses{}
-	}
-	g := t.names[name]
-	if g == nil {
-		g = &guesses{}
-		t.names[name] = g
-	}
-	if g.n++; g.n >= freeGuesses {
-		g.until = time.Now().Add(time.Second << min(g.n-freeGuesses, 6))
-	}
-}
-
-func (t *tries) succeeded(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.names, name)
 }

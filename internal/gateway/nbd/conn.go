@@ -110,7 +110,11 @@ func newConn(s *Server, nc net.Conn) *conn {
 	if a := nc.RemoteAddr(); a != nil {
 		c.peer = a.Network() + ":" + a.String()
 	}
-	c.ctx, c.cancel = context.WithCancel(WithPeer(s.ctx, peer))
+	ctx := WithPeer(s.ctx, peer)
+	if s.o.ConnContext != nil {
+		ctx = s.o.ConnContext(ctx, nc)
+	}
+	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.budget.init(s.o.MaxBytes)
 	if u, ok := nc.(*net.UnixConn); ok {
 		if s.o.PlainUnix {

@@ -42,6 +42,8 @@ type Options struct {
 	TLSMode TLSMode
 	// PlainUnix treats Unix sockets as TLSNone whatever TLSMode says.
 	PlainUnix bool
+	// ConnContext, if not nil, derives the context for the calls of Exports from a connection that was just accepted.
+	ConnContext func(context.Context, net.Conn) context.Context
 
 	Log     *slog.Logger // nil is silent
 	Metrics *Metrics

@@ -126,7 +126,7 @@ func (c *conn) auth(_ *db.Tx, a [][]byte) {
 	user, password := []byte("default"), a[1]
 	if len(a) == 3 {
 		user, password = a[1], a[2]
-	} else if c.l.s.o.LoginOptional {
+	} else if c.loginOptional() {
 		c.fail("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
 		return
 	}
@@ -164,7 +164,7 @@ func (c *conn) hello(_ *db.Tx, a [][]byte) {
 		}
 	}
 	if !c.known && user == nil {
-		c.fail("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+		c.fail("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time" + c.whyLogin())
 		return
 	}
 	greet := func() {

@@ -98,7 +98,7 @@ func (c *conn) run(a [][]byte) {
 	case c.known && cmd.subcommands != nil && cmd.subcommandProblem(a) != "":
 		c.refuse(cmd.subcommandProblem(a))
 	case !c.known && cmd.flags&anyone == 0:
-		c.refuse("NOAUTH Authentication required.")
+		c.refuse("NOAUTH Authentication required." + c.whyLogin())
 	case c.subs.count() > 0 && c.proto == 2 && cmd.flags&listener == 0:
 		c.refuse("ERR Can't execute '" + cmd.name + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
 	case c.monitoring && !allowedToMonitors(cmd):

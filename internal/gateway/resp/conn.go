@@ -104,6 +104,8 @@ type conn struct {
 	mem     memory
 	sink    *sink // sink is set only in the conn of a command on a snapshot (streaming.go).
 
+	from *admitted // from is nil without Options.Admit, and for a relayed client.
+
 	versionOf atoll.MediumID     // whose version the client has selected; 0 if that is not known yet
 	endSwap   context.CancelFunc // see cancelSwap
 

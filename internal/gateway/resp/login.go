@@ -1,6 +1,11 @@
 package resp
 
-import "context"
+import (
+	"context"
+	"errors"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
 
 const (
 	// defaultUser is the name of a client that gives none.
@@ -8,18 +13,37 @@ const (
 	msgWrongPass = "WRONGPASS invalid username-password pair or user is disabled."
 )
 
+// admitted is what Options.Admit has returned for a client.
+type admitted struct {
+	ctx      context.Context
+	distrust error
+}
+
+// loginOptional reports whether the client may be Options.Trusted without a password.
+func (c *conn) loginOptional() bool {
+	return c.l.s.o.LoginOptional && (c.from == nil || c.from.distrust == nil)
+}
+
+// whyLogin returns an addition to the refusal of a client that must log in although others need not.
+func (c *conn) whyLogin() string {
+	if !c.l.s.o.LoginOptional || c.loginOptional() {
+		return ""
+	}
+	return " (" + oneLine(c.from.distrust.Error()) + ")"
+}
+
 // logout resets the client to the identity that it has without a password.
 func (c *conn) logout() {
 	c.stopWatchingLogin()
 	c.user, c.known, c.admin, c.userStats = defaultUser, false, false, nil
-	if o := &c.l.s.o; o.LoginOptional {
-		c.user, c.known, c.admin = o.Trusted, true, true
+	if c.loginOptional() {
+		c.user, c.known, c.admin = c.l.s.o.Trusted, true, true
 	}
 }
 
 // trusted reports whether the client is the administrator that needs no password, Options.Trusted.
 func (c *conn) trusted() bool {
-	return c.l.s.o.LoginOptional && c.known && c.user == c.l.s.o.Trusted
+	return c.loginOptional() && c.known && c.user == c.l.s.o.Trusted
 }
 
 // mayChangeUser reports whether an AUTH or HELLO with these arguments can make the client another user.
@@ -34,7 +58,7 @@ func (c *conn) mayChangeUser(a [][]byte) bool {
 // authenticate checks a password outside of the loop and then runs then.
 func (c *conn) authenticate(user, password []byte, then func()) {
 	o, name, secret := &c.l.s.o, string(user), string(password)
-	if o.LoginOptional && name == defaultUser {
+	if c.loginOptional() && name == defaultUser {
 		if !c.trusted() && !c.relayed {
 			c.become(User{Name: o.Trusted, Admin: true}, true)
 		}
@@ -45,17 +69,27 @@ func (c *conn) authenticate(user, password []byte, then func()) {
 		c.fail(msgWrongPass)
 		return
 	}
+	ctx := context.Background()
+	if c.from != nil {
+		ctx = c.from.ctx
+	}
 	c.leaveFor(func() func() {
-		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
+		ctx, cancel := context.WithTimeout(ctx, syncLimit)
 		defer cancel()
+		defer context.AfterFunc(c.l.s.running, cancel)() // A login may wait for its turn.
 		who, err := o.Login(ctx, name, secret)
 		return func() {
-			if err == nil {
+			switch {
+			case err == nil:
 				c.become(who, true)
 				then()
-				return
+			case errors.Is(err, atoll.ErrTimeout): // The password may be right.
+				c.refuseLogin("TRYAGAIN " + oneLine(err.Error()))
+			case name == defaultUser:
+				c.refuseLogin(msgWrongPass + c.whyLogin())
+			default:
+				c.refuseLogin(msgWrongPass)
 			}
-			c.refuseLogin(msgWrongPass)
 		}
 	})
 }

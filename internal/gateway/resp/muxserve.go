@@ -35,7 +35,7 @@ func (s *Server) serveLink(nc net.Conn) {
 		if err != nil || s.running.Err() != nil {
 			return false
 		}
-		c := s.newConn(noSocket, nc, &g)
+		c := s.newConn(noSocket, nc, &g, nil)
 		c.muxed = stream
 		return s.postConn(c)
 	}})

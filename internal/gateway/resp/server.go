@@ -70,6 +70,9 @@ type Options struct {
 	Login func(ctx context.Context, user, password string) (User, error)
 	// LoginOptional lets everyone in, as a nil Login does, but checks clients that name a user.
 	LoginOptional bool
+	// Admit, if not nil, is called with each new client. It returns the context for its calls of Login, and why it must
+	// log in despite LoginOptional, or nil.
+	Admit func(net.Conn) (context.Context, error)
 	// Trusted is the administrator that clients are who need not log in; "default" if empty.
 	Trusted string
 	// Peers returns the other servers, by names that change when they restart, and a channel that
@@ -288,21 +291,26 @@ func (s *Server) Close() error {
 // add gives a socket to the loop; peer is who is at the other end, and g whom another
 // server speaks for, nil for clients of our own.
 func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
+	var from *admitted
+	if g == nil && s.o.Admit != nil { // Take closes the connection.
+		from = new(admitted)
+		from.ctx, from.distrust = s.o.Admit(peer)
+	}
 	fd, err := s.l.poller.Take(nc)
 	if err != nil {
 		return err
 	}
-	if !s.postConn(s.newConn(fd, peer, g)) {
+	if !s.postConn(s.newConn(fd, peer, g, from)) {
 		s.l.poller.CloseSocket(fd)
 		return atoll.ErrClosed
 	}
 	return nil
 }
 
-func (s *Server) newConn(fd int, peer net.Conn, g *guest) *conn {
+func (s *Server) newConn(fd int, peer net.Conn, g *guest, from *admitted) *conn {
 	id := s.nextID.Add(1)
 	c := &conn{l: s.l, fd: fd, age: int32(id), id: id, peer: address(peer.RemoteAddr()), at: address(peer.LocalAddr()),
-		born: time.Now(), proto: 2, dbName: "db0"}
+		born: time.Now(), proto: 2, dbName: "db0", from: from}
 	c.logout()
 	if g == nil {
 		c.clientAddr = c.peer

@@ -9,28 +9,28 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
-// MetricsHandler serves the metrics of g. With private, only administrators and viewers get those that have a
-// medium's name as a label.
-func MetricsHandler(g prometheus.Gatherer, private bool) http.Handler {
+// MetricsHandler serves the metrics of g. Only administrators, viewers and the clients that p trusts get those that have
+// a medium's name as a label.
+func MetricsHandler(g prometheus.Gatherer, p listen.Policy) http.Handler {
 	// Two media can have one name for a moment. The repeated series must not hide all others.
 	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}
 	all := promhttp.HandlerFor(g, opts)
-	if !private {
-		return all
-	}
 	public := promhttp.HandlerFor(prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := g.Gather()
 		return slices.DeleteFunc(families, namesMedia), err
 	}), opts)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who := auth.Caller(r.Context())
-		if who.Admin || who.Viewer {
+		distrust := p.CheckTrust(r.Context())
+		if who.Admin || who.Viewer || distrust == nil {
 			all.ServeHTTP(w, r)
-		} else {
-			public.ServeHTTP(w, r)
+			return
 		}
+		w.Header().Set("Atoll-Omitted", "the metrics that name media are for viewers and administrators: "+distrust.Error())
+		public.ServeHTTP(w, r)
 	})
 }
 

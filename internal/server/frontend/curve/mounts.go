@@ -2,20 +2,20 @@ package curve
 
 import (
 	"context"
-	"net/http"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/curve"
 	"github.com/atollstore/atoll/internal/server/frontend"
 )
 
 // Config holds the settings of the Curve gateway.
 type Config struct {
-	Trust        bool   // Trust accepts the user names of TCP clients without proof.
-	RootPassword string // RootPassword applies while the user root has no password.
-	AnySizes     bool   // AnySizes allows volume lengths that Curve refuses.
+	Policy       listen.Policy // Policy says which TCP clients need not prove their user names.
+	RootPassword string        // RootPassword applies while the user root has no password.
+	AnySizes     bool          // AnySizes allows volume lengths that Curve refuses.
 	// These fields mean the same as in curve.Options.
 	PreciseOpen, DefaultLimits bool
 }
@@ -33,11 +33,11 @@ func New(cfg Config) *Frontend { return &Frontend{cfg} }
 func (f *Frontend) Close() error { return nil }
 
 // Start adds the routes for clients of Curve. Their protocol has no bearer token: clients state their user name, and
-// must prove it on addresses that other machines can reach.
+// must prove it unless the policy trusts them.
 func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	c := f.cfg
 	o := curve.Options{
-		Backend: env.Control, Cluster: env.Catalog.State().Cluster.ID.String(), RootPassword: c.RootPassword,
+		Backend: env.Control, Cluster: env.Catalog.State().Cluster.ID.String(), RootPassword: c.RootPassword, Attempt: env.Auth.Attempt,
 		PreciseOpen: c.PreciseOpen, DefaultLimits: c.DefaultLimits,
 		Servers: func() []string { return gateways(env.Catalog.State()) },
 		Log:     env.Log, Metrics: curve.NewMetrics(env.Registry),
@@ -46,10 +46,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		o.Sizes = curve.AnySizes()
 	}
 	g := curve.New(o)
-	var tcp http.Handler = g
-	if !c.Trust {
-		tcp = g.Strict()
-	}
+	tcp := g.Distrusting(c.Policy.CheckTrust)
 	for _, path := range []string{"/curve/v1/", "/SnapshotCloneService", "/SnapshotCloneService/"} {
 		env.Route(api.Mount{Path: path, TCP: tcp, Unix: g})
 	}

@@ -22,7 +22,7 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	rec, err := s.env.Router.Find(ctx, r)
 	switch {
 	case err != nil:
-		return nil, nbd.Info{}, explain(err)
+		return nil, nbd.Info{}, exports{s}.explain(ctx, err)
 	case importID != "":
 		return nil, nbd.Info{}, fmt.Errorf("attach an import: %w", atoll.ErrInvalid)
 	case rec.State != catalog.MediumLive:

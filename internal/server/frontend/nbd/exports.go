@@ -22,7 +22,7 @@ import (
 )
 
 // exports exposes the volumes to clients of the NBD gateway and checks their permissions. A client on the Unix socket is
-// root: only the server's user can enter its directory. Over TCP, when the setting nbd-auth is users, a client
+// root: only the server's user can enter its directory. So is one that the policy trusts. Any other client
 //
 //   - shows a certificate: it may use, and sees listed, what that user owns or was granted, an
 //     administrator everything;
@@ -42,7 +42,7 @@ var (
 func (d exports) credential(ctx context.Context) (c auth.Credential, forwarded bool) {
 	p, ok := nbd.PeerOf(ctx)
 	forwarded = p.TLS != nil && p.TLS.NegotiatedProtocol == ALPN
-	needsCertificate := forwarded || d.s.policy.Login
+	needsCertificate := forwarded || d.s.policy.CheckTrust(ctx) != nil
 	if !ok || p.Unix || !needsCertificate {
 		return auth.Trusted(), false
 	}
@@ -74,12 +74,15 @@ func (d exports) find(ctx context.Context, name string) (r route.Request, rec ca
 		r.Action = auth.Read
 		rec, err = d.s.env.Router.Find(ctx, r)
 	}
-	return r, rec, explain(err)
+	return r, rec, d.explain(ctx, err)
 }
 
 // explain tells a client without a credential how to get one.
-func explain(err error) error {
+func (d exports) explain(ctx context.Context, err error) error {
 	if errors.Is(err, auth.ErrAnonymous) {
+		if distrust := d.s.policy.CheckTrust(ctx); distrust != nil && !d.s.policy.Login {
+			err = fmt.Errorf("%v: %w", distrust, err)
+		}
 		return api.WithHint(err, `present a user certificate ("atoll user certificate"), or use the URL that "atoll volume url" prints`)
 	}
 	return err
@@ -172,7 +175,7 @@ func contextsAt(ctx context.Context, primary *route.Remote, name string) ([]stri
 func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, error) {
 	r, forwarded, err := d.request(ctx, name)
 	if err != nil {
-		return nil, nbd.Info{}, explain(err)
+		return nil, nbd.Info{}, d.explain(ctx, err)
 	}
 	var right auth.Right
 	r.Credential = r.Credential.Noting(&right)
@@ -222,7 +225,7 @@ func (d exports) open(ctx context.Context, r route.Request, forwarded bool) (nbd
 	if version == "" && !forwarded { // The clients of a volume share a follower, which opens it.
 		rec, err := d.s.env.Router.Find(ctx, r)
 		if err != nil {
-			return nil, nbd.Info{}, explain(err)
+			return nil, nbd.Info{}, d.explain(ctx, err)
 		}
 		if !mediaset.Mirrored(rec) {
 			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: export.Describe(rec, 0)}
@@ -243,7 +246,7 @@ func (d exports) open(ctx context.Context, r route.Request, forwarded bool) (nbd
 	local, remote, err := d.s.env.Router.Open(ctx, r)
 	switch {
 	case err != nil:
-		return nil, nbd.Info{}, explain(err)
+		return nil, nbd.Info{}, d.explain(ctx, err)
 	case remote != nil:
 		return nil, nbd.Info{}, fmt.Errorf("volume %q has its primary on server %s: %w", vol, remote.Process.Host, atoll.ErrFenced)
 	case version == "" && local.Open == nil && forwarded: // The other server's clients expect to write.

@@ -24,7 +24,7 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 	s.env = env
 	o := nbd.Options{
 		PlainUnix: true, DrainTimeout: nbdDrain, MaxConnections: min(maxConnections, env.Listen.MaxConnections()), Memory: env.Memory,
-		Exports: exports{s}, Log: env.Log, Metrics: nbd.NewMetrics(env.Registry),
+		Exports: exports{s}, Log: env.Log, Metrics: nbd.NewMetrics(env.Registry), ConnContext: listen.WithPeer,
 	}
 	if env.Gateway {
 		if err := s.listenNBD(&o); err != nil {
@@ -111,15 +111,19 @@ func (s *Frontend) guardNBD(ctx context.Context, o *nbd.Options) error {
 		return fmt.Errorf("nbd is reachable from other machines: nbd-auth = open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca: %w", atoll.ErrDenied)
 	}
 	s.policy.TLS = s.policy.TLS || s.cfg.TLSCert != ""
+	s.policy.Open = s.policy.Open || !s.policy.Login && !lacksCertificates // The operator's CA decides who gets in.
 	if s.policy.TLS {
 		o.TLSMode, o.TLS = nbd.TLSRequired, own
 	}
-	if !s.policy.Login {
+	if s.policy.Open {
 		return nil
 	}
 	if !s.policy.TLS {
 		o.TLSMode = nbd.TLSAllowed // Clients need TLS to present a certificate.
 	}
 	o.TLS = s.env.Identity.GatewayTLS(own)
+	if !s.policy.Login {
+		return nil
+	}
 	return s.env.Auth.Keys.Load(ctx, s.env.Catalog)
 }

@@ -86,8 +86,8 @@ func (s *Frontend) Drain() {
 	s.transfers.end()
 }
 
-// Start listens for clients of Redis, and serves what other servers forward. On loopback clients are root without a
-// password, unless Config.Login is set; beyond it they speak TLS and log in.
+// Start listens for clients of Redis, and serves what other servers forward. Clients that the policy trusts are root
+// without a password. Others log in, and beyond loopback they speak TLS.
 func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	s.env = env
 	l, err := s.listenRedis()
@@ -99,7 +99,15 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin, o.Flushed, o.Replaced = mediaset.Origin, s.noteFlush, s.noteReplaced
-	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
+	var policy listen.Policy // It holds for the ports of databases and of the Sentinel too.
+	if l != nil {
+		policy.Login = l.Policy.Login || s.cfg.Login
+	}
+	o.Login, o.LoginOptional = s.redisLogin, !policy.Login
+	o.Admit = func(c net.Conn) (context.Context, error) {
+		ctx := listen.WithPeer(context.Background(), c)
+		return ctx, policy.CheckTrust(ctx)
+	}
 	var sentinel *listen.Listener
 	if l != nil && s.cfg.Ports != (PortRange{}) && l.Addr().Network() == "tcp" {
 		o.Topology = s.newTopology(l)
@@ -194,6 +202,9 @@ func accountOf(user string) string {
 func (s *Frontend) redisLogin(ctx context.Context, user, password string) (resp.User, error) {
 	user = accountOf(user)
 	who, err := s.env.Auth.Login(ctx, user, password)
+	if errors.Is(err, atoll.ErrDenied) {
+		s.env.Auth.NoteRefusedLogin(ctx, "Redis", user)
+	}
 	if err == nil && who.Viewer {
 		err = auth.RefuseViewer(user)
 	}
