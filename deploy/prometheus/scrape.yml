@@ -6,5 +6,10 @@
   scheme: https
   tls_config:
     ca_file: /etc/prometheus/atoll-ca-cert.pem
+  # The metrics that name media need a viewer: "atoll user add prometheus --viewer".
+  # On loopback it is enough that Prometheus's account is in the server's group.
+  basic_auth:
+    username: prometheus
+    password_file: /etc/prometheus/atoll-password
   static_configs:
     - targets: ["storage1:7400", "storage2:7400", "storage3:7400"]

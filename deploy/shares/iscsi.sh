@@ -10,6 +10,19 @@ unset CHAP_SECRET
 [[ -z $chap_user$chap_secret || $chap_user =~ ^[[:alnum:].:_-]{1,223}$ && $chap_secret =~ ^[[:alnum:]]{12,16}$ ]] ||
   refuse "want both CHAP_USER, of letters, digits and . : _ -, and CHAP_SECRET, of 12 to 16 letters and digits"
 
+# tgt cannot tell local users apart, so on loopback without a login the kernel admits only root.
+root_only=
+[[ -n $chap_user || ${ADDRESS:-127.0.0.1} != 127.* ]] || root_only=atoll-iscsi-$name programs+=(nft)
+
+admit_only_root() {
+  [ -z "$root_only" ] || nft -f - <<END
+add table ip $root_only
+add chain ip $root_only out { type filter hook output priority 0; }
+flush chain ip $root_only out
+add rule ip $root_only out ip daddr $address tcp dport $port meta skuid != 0 reject with tcp reset
+END
+}
+
 attach() { atoll volume attach --quiet --exclusive --output json -- "$medium" >"$dir/attachment.json"; }
 
 acquire() {
@@ -21,7 +34,11 @@ acquire() {
   device=$(sed -n 's|.*"device": *"\(/dev/[^"]*\)".*|\1|p' "$dir/attachment.json")
 }
 
-held() { dd if="$device" of=/dev/null iflag=direct bs=4096 count=1 status=none; }
+held() {
+  # A firewall may flush all tables when it is reloaded.
+  [ -z "$root_only" ] || nft list table ip "$root_only" &>/dev/null || admit_only_root || return
+  dd if="$device" of=/dev/null iflag=direct bs=4096 count=1 status=none
+}
 
 admin() { tgtadm --lld iscsi "$@"; }
 answers() { admin --mode system --op show >/dev/null 2>&1; }
@@ -31,6 +48,7 @@ start() {
   # Initiators recognize a disk by its serial number, so every machine must give the same.
   serial=$(atoll volume info --output json -- "$medium" | sed -n 's/^  "id": *"\([^"]*\)".*/\1/p')
   [ -n "$serial" ] || fail "$medium has no ID"
+  admit_only_root || fail "nftables cannot keep other local users out; set CHAP_USER and CHAP_SECRET instead"
   # The portal comes last, since initiators give up on a target that they do not find. Without any, tgtd would listen everywhere.
   spawn tgtd --foreground --iscsi portal=127.0.0.1:0
   await "$server" "tgtd has not started" answers
@@ -51,4 +69,8 @@ start() {
 # tgtd ignores SIGTERM, and has nothing to save.
 stop() { kill -KILL "$server" 2>/dev/null; }
 
-release() { [ -z "$device" ] || atoll volume detach --quiet -- "$medium" || atoll volume detach --quiet --force -- "$medium"; }
+release() {
+  [ -n "$device" ] || return 0
+  [ -z "$root_only" ] || nft delete table ip "$root_only"
+  atoll volume detach --quiet -- "$medium" || atoll volume detach --quiet --force -- "$medium"
+}
