@@ -93,14 +93,24 @@ func TestRuleLocksNeedTheirLevel(t *testing.T) {
 	}
 }
 
-func TestOnlyLocksByHandMarkVersions(t *testing.T) {
+func TestLocksMarkVersions(t *testing.T) {
 	locked := func(number uint64, until, schedule string) medium.Version {
 		props := map[string]string{medium.PropLock: "2026-01-01T00:00:00Z " + until + "T00:00:00Z", propSchedule: schedule}
 		return medium.Version{Number: number, Flags: medium.FlagLocked, Props: props}
 	}
 	versions := []medium.Version{locked(1, "2026-01-02", ""), locked(2, "2026-02-01", ""), locked(3, "2026-02-01", "daily")}
-	if marked, _ := markedVersions(versions, 0, 3, lockedAt); len(marked) != 1 || marked[0].Number != 2 {
+	marked, _ := markedVersions(versions, 0, 3, lockedAt)
+	if len(marked) != 2 || marked[0].Number != 2 || markOf(marked[0], 0, lockedAt).Temporary || !markOf(marked[1], 0, lockedAt).Temporary {
 		t.Errorf("marked %+v", marked)
+	}
+
+	// A schedule's versions displace only each other, and those with the longest locks stay.
+	for n := range uint64(maxTemporaryMarks + 1) {
+		versions = append(versions, locked(n+4, "2026-01-31", "hourly"))
+	}
+	marked, dropped := markedVersions(versions, 0, maxTemporaryMarks+4, lockedAt)
+	if dropped != 2 || marked[0].Number != 2 || marked[1].Number != 3 || marked[2].Number != 6 {
+		t.Errorf("%d dropped, and the first are %+v", dropped, marked[:3])
 	}
 }
 

@@ -13,10 +13,13 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 )
 
-// maxMarks bounds the marks of one copy, whose metadata must have space for them.
-const maxMarks = 200
+// These bound the marks of one copy, whose metadata must have space for them. Temporary marks displace no others.
+const (
+	maxMarks          = 200
+	maxTemporaryMarks = 1000
+)
 
-// Mark describes a marked version: one that is named, protected, released or locked by hand. Each copy lists the marks of
+// Mark describes a marked version: one that is named, protected, released or locked. Each copy lists the marks of
 // its time, so a version is not copied again when they change.
 type Mark struct {
 	Version   string `json:"version"` // Version is as the store names it.
@@ -25,28 +28,42 @@ type Mark struct {
 	Release   bool   `json:"release,omitempty"`
 
 	LockedUntil time.Time `json:"lockedUntil,omitzero"`
+	// Temporary says that the mark keeps the version's copy only until LockedUntil. A schedule may lock every version,
+	// and a yearly copy must not keep all that were locked on its day.
+	Temporary bool `json:"temporary,omitempty"`
 }
 
 func markOf(v medium.Version, release uint64, now time.Time) Mark {
-	return Mark{
+	m := Mark{
 		Version: versionName(v), Name: v.Name, Protected: v.Flags&medium.FlagProtected != 0, Release: v.Number == release,
 		LockedUntil: lockedUntil(v, now),
 	}
+	automatic := v.Props[propSchedule] != "" || v.Props[propCopy] != "" // A restore brings back a schedule's versions too.
+	m.Temporary = automatic && !m.LockedUntil.IsZero() && !m.chosen()
+	return m
 }
+
+// chosen reports whether the version is named, protected or released.
+func (m Mark) chosen() bool { return m.Name != "" || m.Protected || m.Release }
 
 // guarded reports whether the version is protected or locked.
 func (m Mark) guarded() bool { return m.Protected || !m.LockedUntil.IsZero() }
 
-// markedVersions returns the marked ones of versions up to a number, the oldest first. Beyond maxMarks
-// it drops the oldest that are only named, then the oldest protected ones, and returns how many.
+// markedVersions returns the marked ones of versions up to a number, the oldest first, and how many it has dropped.
+// Beyond maxMarks those are the oldest that are only named, then the oldest protected ones. Beyond maxTemporaryMarks,
+// they are those whose locks end first.
 func markedVersions(versions []medium.Version, release, upTo uint64, now time.Time) (marked []medium.Version, dropped int) {
-	marked = filter(versions, func(v medium.Version) bool {
-		m := markOf(v, release, now)
-		lockedByHand := !m.LockedUntil.IsZero() && v.Props[propSchedule] == "" // A schedule may lock every version.
-		hasMark := m.Name != "" || m.Protected || m.Release || lockedByHand
-		return !v.Hidden() && v.Number <= upTo && hasMark
-	})
-	all := len(marked)
+	var temporary []medium.Version
+	for _, v := range versions {
+		switch m := markOf(v, release, now); {
+		case v.Hidden() || v.Number > upTo:
+		case m.Temporary:
+			temporary = append(temporary, v)
+		case m.chosen() || m.guarded():
+			marked = append(marked, v)
+		}
+	}
+	all := len(marked) + len(temporary)
 	for _, protected := range []bool{false, true} {
 		excess := len(marked) - maxMarks
 		marked = filter(marked, func(v medium.Version) bool {
@@ -58,6 +75,9 @@ func markedVersions(versions []medium.Version, release, upTo uint64, now time.Ti
 			return !drop
 		})
 	}
+	slices.SortStableFunc(temporary, func(a, b medium.Version) int { return a.Lock().Until.Compare(b.Lock().Until) })
+	marked = append(marked, temporary[max(len(temporary)-maxTemporaryMarks, 0):]...)
+	slices.SortFunc(marked, func(a, b medium.Version) int { return cmp.Compare(a.Number, b.Number) })
 	return marked, all - len(marked)
 }
 
@@ -68,7 +88,11 @@ func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catal
 	now := r.cat.Clock().Now()
 	marked, dropped := markedVersions(src.pages.Versions(), release, j.Version, now)
 	if dropped > 0 && byRule {
-		r.warn(ctx, j, fmt.Sprintf("%d old named or protected versions are not copied; the limit is %d", dropped, maxMarks))
+		r.warn(ctx, j, fmt.Sprintf("%d old versions are not copied; the limits are %d named or protected ones, and %d that a schedule has locked",
+			dropped, maxMarks, maxTemporaryMarks))
+	}
+	if !byRule {
+		marked = filter(marked, func(v medium.Version) bool { return !markOf(v, release, now).Temporary })
 	}
 	stored := map[string]bool{versionName(src.pages.Version()): true}
 	if slices.ContainsFunc(marked, func(v medium.Version) bool { return v.Number != j.Version }) {
@@ -81,17 +105,19 @@ func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catal
 		}
 	}
 	for _, v := range marked {
-		with := append(slices.Clone(marks), markOf(v, release, now))
-		if stored[versionName(v)] {
-			marks = with
+		mark := markOf(v, release, now)
+		if stored[mark.Version] {
+			marks = append(marks, mark)
 			continue
 		}
 		if !byRule {
 			continue
 		}
+		// With the temporary marks in each other's copies, a listing would grow with the square of their number.
+		with := append(filter(marks, func(m Mark) bool { return !m.Temporary }), mark)
 		switch err := r.sendMarked(ctx, store, j, rec, v.Number, src.origin, with); {
 		case err == nil:
-			marks = with
+			marks = append(marks, mark)
 		case ctx.Err() != nil || errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrNoSpace):
 			return nil, err
 		case !errors.As(err, new(finalError)): // An old version that cannot be read must not stop the backups.
@@ -130,12 +156,16 @@ func (h history) expiredWithMarks(expired []Copy, rule string) []Copy {
 		going[c.ID] = true
 	}
 	var newest Copy
-	for _, c := range filter(h.copies, func(c Copy) bool { return !c.Meta.ForMark }) {
+	own := filter(h.copies, func(c Copy) bool { return !c.Meta.ForMark })
+	for _, c := range own {
 		if c.Meta.Scheduled {
 			newest = c
 		}
+	}
+	for _, c := range own {
 		for _, m := range c.Meta.Marks {
-			listed[m.Version] = listed[m.Version] || !going[c.ID]
+			ended := m.Temporary && m.LockedUntil.Before(newest.Time) && !newest.misdated
+			listed[m.Version] = listed[m.Version] || !going[c.ID] && !ended
 		}
 	}
 	return filter(h.copies, func(c Copy) bool {
@@ -170,7 +200,7 @@ func (v *versionRestore) restoreMarks(ctx context.Context, copies []Copy, marks 
 		byVersion[c.Version] = c
 	}
 	for _, m := range marks {
-		if byVersion[m.Version].ID == "" {
+		if byVersion[m.Version].ID == "" && (!m.Temporary || m.LockedUntil.After(v.cat.Clock().Now())) {
 			v.job.note("left out the version %.80q: its copy is no longer in the store", cmp.Or(m.Name, m.Version))
 		}
 	}

@@ -39,6 +39,10 @@ func TestExpiryOfMarkedCopies(t *testing.T) {
 		}
 		return c
 	}
+	lockedFor := func(hours time.Duration, c Copy) Copy {
+		c.Meta.Marks[0].Temporary, c.Meta.Marks[0].LockedUntil = true, monday.Add(hours*time.Hour)
+		return c
+	}
 	for _, c := range []struct {
 		name, rule string
 		copies     []Copy
@@ -48,6 +52,8 @@ func TestExpiryOfMarkedCopies(t *testing.T) {
 		{"listed only by what expires", "r", []Copy{at(1, "m", "1"), at(2, "s", "1"), at(3, "s")}, "a@1 a@2"},
 		{"the copy that will list it is to come", "r", []Copy{at(1, "s"), at(2, "m", "2")}, ""},
 		{"a scheduled copy was named later", "r", []Copy{at(1, "s"), at(2, "s", "1")}, ""},
+		{"a schedule's lock lasts", "r", []Copy{at(1, "m", "1"), lockedFor(4, at(2, "", "1")), at(3, "s")}, ""},
+		{"a schedule's lock has ended", "r", []Copy{at(1, "m", "1"), lockedFor(2, at(2, "", "1")), at(3, "s")}, "a@1"},
 		{"another rule has made it", "other", []Copy{at(1, "m", "1"), at(2, "s")}, ""},
 	} {
 		old, err := newListing("vault", c.copies, nil).expiredUnder(map[string]policy{"cluster/m": {rule: c.rule, keep: "hourly=1"}})

@@ -40,8 +40,9 @@ import (
 //	bucketRules                  a bucket's policy, tags, and rules for CORS and expiry: the text of its
 //	                             record, or "too large" if it does not fit
 //	revision                     [generation, revision] of the catalog at which the medium had that name
-//	marks                        [{version, name, protected, release, lockedUntil}]: the named, protected,
-//	                             released and locked versions up to this one that had copies in the store
+//	marks                        [{version, name, protected, release, lockedUntil, temporary}]: the named,
+//	                             protected, released and locked versions up to this one that had copies in the
+//	                             store; a temporary mark keeps its version's copy only until lockedUntil
 //	forMark                      a rule has made the copy for such a version, and deletes it once no copy
 //	                             that it keeps lists the version
 //

@@ -1,12 +1,14 @@
 package offsite_test
 
 import (
+	"crypto/sha256"
 	"errors"
 	"maps"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -88,6 +90,48 @@ func TestRestoreBringsLocksBack(t *testing.T) {
 				t.Errorf("%v: delete the medium: %v", c.q, err)
 			}
 			clienttest.Stop(t, s.Server)
+		}
+	})
+}
+
+// What a schedule has locked outlives the cluster, and leaves the store when its lock has ended.
+func TestRuleCopiesWhatSchedulesLock(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	if !virtualtest.Available() {
+		t.Skip("the locks end by the virtual clock")
+	}
+	virtualtest.Run(t, func(t *testing.T) {
+		const length = 4 * time.Minute
+		ctx, began := t.Context(), time.Now()
+		old := newSite(t, t.TempDir())
+		old.create("v", 1<<20)
+		old.write("v", 0, 4096)
+		first := old.sum("v")
+		old.ok(old.api.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "yearly=1", Lock: durationpb.New(length)}))
+		clienttest.Eventually(t, "the schedule's version", func() bool { return len(old.lockedDays("v", began)) == 1 })
+		old.write("v", 0, 4096)
+		old.ok(old.api.Remotes.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "every=1m:9"}))
+		old.awaitRun(began)
+
+		fresh := newSite(t, old.store)
+		fresh.finish(fresh.api.Remotes.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", All: true}))
+		if locked := fresh.lockedDays("v", began); !maps.Equal(locked, map[uint64]int{1: 0}) {
+			t.Fatalf("the restore has locked the versions %v", locked)
+		}
+		restored := clienttest.OpenVolume(t, fresh, "v@1")
+		data := make([]byte, 1<<20)
+		fresh.ok(nil, restored.Read(ctx, data, 0))
+		if clienttest.Release(fresh, restored); sha256.Sum256(data) != first {
+			t.Error("the locked version has other data")
+		}
+
+		time.Sleep(length) // Meanwhile the other cluster releases the leases of its restore.
+		old.write("v", 0, 4096)
+		old.awaitRun(time.Now())
+		list, err := old.api.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		if old.ok(nil, err); list.Copies[0].Version != 2 {
+			t.Errorf("after the lock's end, the oldest copy is of version %d, want the rule's own", list.Copies[0].Version)
 		}
 	})
 }
