@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -130,19 +131,28 @@ func TestRemoteLocksInMinIO(t *testing.T) {
 	r.atoll("config", "set", "max-lock", "90d")
 	r.refuses(2, "max-lock", lockingRule("vault", "61d")...)
 
+	var denying atomic.Bool
+	var lockedUploads atomic.Int64
+	proxy.SetFaults(func(q *http.Request) s3test.Fault {
+		if q.URL.Query().Has("retention") && denying.Load() {
+			return s3test.Deny
+		}
+		if strings.HasSuffix(q.URL.Path, ".copy") && q.Header.Get("X-Amz-Object-Lock-Mode") == "COMPLIANCE" {
+			lockedUploads.Add(1)
+		}
+		return s3test.None
+	})
 	r.outlastItsKey(func() {
-		proxy.SetFaults(func(q *http.Request) s3test.Fault {
-			if q.URL.Query().Has("retention") {
-				return s3test.Deny
-			}
-			return s3test.None
-		})
+		if n := lockedUploads.Load(); n != 3 {
+			t.Errorf("%d of the rule's 3 copies were locked as they arrived", n)
+		}
+		denying.Store(true)
 		unlocked := func() bool { return strings.Contains(r.try("status", "-o", "json").out, "copy-unlocked") }
 		r.atoll(lockingRule("vault", "60d")...)
 		eventually(t, "status reports the failure", unlocked)
 		r.mentions("s3:PutObjectRetention", "remote", "rule", "ls")
 		r.atoll("remote", "rule", "pause", "nightly") // A paused rule goes on locking.
-		proxy.SetFaults(nil)
+		denying.Store(false)
 		r.awaitLocks(4, 60*24*time.Hour)
 		eventually(t, "status recovers", func() bool { return !unlocked() })
 	})

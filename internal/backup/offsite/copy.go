@@ -42,6 +42,7 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	source := sourceName(r.cat.State().Cluster.ID, rec.ID)
 	var marks []Mark
 	var result remote.CopyResult
+	stopLocking := r.lockUploads(ctx, store, j)
 	if err = r.noteKnownDamage(ctx, store, j, source); err == nil {
 		err = r.copyOrigins(ctx, store, j, src)
 	}
@@ -53,6 +54,7 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 			m.Scheduled, m.Rule, m.Member, m.Marks = j.Scheduled, j.Rule, j.Group, marks
 		})
 	}
+	stopLocking() // A prune rewrites the packs of other rules' copies too.
 	if errors.Is(err, atoll.ErrNoSpace) {
 		return r.afterFull(ctx, store, j, err)
 	}

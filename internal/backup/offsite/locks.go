@@ -137,11 +137,12 @@ func (r *Runner) lock(ctx context.Context, store *Store, j *job) error {
 	if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, objstore.ErrArchived) {
 		err = finalError{api.WithHint(err, `restore the copy through "atoll remote add --as-of", or forget it`)}
 	}
-	if result.Finished { // From here on, the publisher locks what it writes until that date.
+	unconfirmed := store.LockMarker(ctx, store.bucket, until)
+	if result.Finished && unconfirmed == nil { // From here on, the publisher locks what it writes until that date.
 		_, updateErr := r.updateLocks(ctx, j, func(l *catalog.RuleLocks) { l.Until = until })
 		err = cmp.Or(updateErr, err)
 	}
-	if err = cmp.Or(err, store.LockDescription(ctx, store.bucket, cluster, until)); err != nil {
+	if err = cmp.Or(err, unconfirmed, store.LockDescription(ctx, store.bucket, cluster, until)); err != nil {
 		return withLockHint(err)
 	}
 	if result.Copies > 0 {
@@ -197,6 +198,12 @@ func (r *Runner) chooseLockEnd(ctx context.Context, store *Store, rule catalog.R
 	if length < catalog.MinRuleLock {
 		return time.Time{}, finalError{fmt.Errorf("the cluster's setting max-lock is too short for the locks of a rule: %w", atoll.ErrInvalid)}
 	}
+	now, err := r.checkedLockingTime(ctx, store)
+	return lockEnd(length, now), err
+}
+
+// checkedLockingTime checks that the store and the clocks allow locks, and returns the time from which they count.
+func (r *Runner) checkedLockingTime(ctx context.Context, store *Store) (time.Time, error) {
 	if err := store.CheckLocks(ctx); err != nil { // A store that knows no locks might take the request for an upload.
 		return time.Time{}, err
 	}
@@ -204,8 +211,7 @@ func (r *Runner) chooseLockEnd(ctx context.Context, store *Store, rule catalog.R
 	if err != nil {
 		return time.Time{}, err
 	}
-	now, err := lockingTime(r.cat.Clock().Read(), storeTime)
-	return lockEnd(length, now), err
+	return lockingTime(r.cat.Clock().Read(), storeTime)
 }
 
 // lastCopies returns the IDs of the last good copies of a rule's media.
@@ -231,9 +237,9 @@ func (r *Runner) reportLosses(ctx context.Context, store *Store, j *job) {
 	}
 }
 
-// recordLockFailure shows a failed job in its rule, unless a quick retry may still succeed.
+// recordLockFailure shows a failed job in its rule, unless it has only lost a race. Its requests have been retried already.
 func (r *Runner) recordLockFailure(ctx context.Context, j *job, failure error, retry bool) error {
-	if retry && j.Failures+1 < stuckAfter {
+	if retry && errors.Is(failure, atoll.ErrConflict) && j.Failures+1 < stuckAfter {
 		return nil
 	}
 	text := fmt.Sprintf("%.500s", failure)
@@ -250,6 +256,9 @@ func (s *Store) CheckLocks(ctx context.Context) error {
 	if err == nil && governance {
 		err = api.WithHint(fmt.Errorf("remote %q: the bucket's default retention is in governance mode, and rules lock in compliance mode: %w", s.name, atoll.ErrInvalid),
 			"remove the default retention, or change its mode")
+	}
+	if err == nil {
+		err = withLockHint(s.CheckVersions(ctx))
 	}
 	return err
 }

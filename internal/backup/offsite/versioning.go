@@ -3,6 +3,7 @@ package offsite
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/backup/remote"
@@ -13,6 +14,14 @@ import (
 // Versioned reports whether the store is writable, and in a bucket that keeps deleted objects.
 func (s *Store) Versioned(ctx context.Context) bool {
 	return s.bucket != nil && s.bucket.Versioned(ctx)
+}
+
+// CheckVersions returns why the versions in a store that is Versioned cannot be listed, or nil.
+func (s *Store) CheckVersions(ctx context.Context) error {
+	if err := s.Remote.CheckVersions(ctx, s.bucket); err != nil {
+		return fmt.Errorf("remote %q: %w", s.name, err)
+	}
+	return nil
 }
 
 // pruneVersions ends a prune. In a bucket with versioning, it purges deleted objects if the job

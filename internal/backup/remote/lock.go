@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -72,10 +73,23 @@ func (r *Remote) Lock(ctx context.Context, bucket objstore.Bucket, o LockOptions
 	return l.result, nil
 }
 
-// LockDescription locks the store's marker and the present description of a cluster, if there is one.
+// LockUploads has the bucket lock what a restore reads as soon as a copy stores it, until stop is called. Such a copy does
+// not count as locked before Lock has seen it, since it shares older objects.
+func LockUploads(ctx context.Context, bucket objstore.Bucket, until func() time.Time) (stop func(), _ error) {
+	return bucket.LockUploads(ctx, func(name string) time.Time {
+		dir := directoryOf(name)
+		complete := dir == refsPrefix && strings.HasSuffix(name, "."+string(stageCopy))
+		if complete || dir == packsPrefix || dir == indexPrefix || dir == clonesPrefix {
+			return until()
+		}
+		return time.Time{}
+	})
+}
+
+// LockDescription locks the present description of a cluster, if there is one.
 func (r *Remote) LockDescription(ctx context.Context, bucket objstore.Bucket, cluster string, until time.Time) error {
 	l := &locker{Remote: r, bucket: bucket, until: until, progress: &meter{}}
-	return l.lockNewest(ctx, storeMarker, r.clusterName(cluster))
+	return l.lockNewest(ctx, r.clusterName(cluster))
 }
 
 // LockLabel locks the present label of a medium, if it has one.
@@ -419,15 +433,15 @@ func (l *locker) namesOfMedia(copies []*lockedCopy) (names []string) {
 	return slices.Compact(names)
 }
 
-// finish locks the reference of a copy, and notes that the copy is locked.
+// finish locks the reference of a copy. Once the store confirms that, it notes that the copy is locked.
 func (l *locker) finish(ctx context.Context, c *lockedCopy) error {
-	h, err := objstore.FindHistory(ctx, l.bucket, c.id.name(stageCopy), time.Time{})
-	if errors.Is(err, atoll.ErrNotExist) || h.Deleted { // The copy has been removed meanwhile.
-		c.removed = true
-		return nil
+	h, found, err := l.currentHistory(ctx, l.bucket, c.id.name(stageCopy))
+	if !found {
+		c.removed = err == nil
+		return err
 	}
-	if err == nil {
-		err = l.lockObjects(ctx, []objstore.History{h})
+	if err = l.lockObjects(ctx, []objstore.History{h}); err == nil {
+		err = l.confirm(ctx, h.Newest)
 	}
 	if err != nil {
 		return err

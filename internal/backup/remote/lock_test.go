@@ -62,6 +62,13 @@ func (s *lockingStore) Lock(ctx context.Context, v objstore.Version, until time.
 	return err
 }
 
+func (s *lockingStore) LockedUntil(ctx context.Context, v objstore.Version) (time.Time, error) {
+	if s.brief {
+		return inDays(1), nil
+	}
+	return s.Bucket.LockedUntil(ctx, v)
+}
+
 // lockFor locks the copies of all versions but the named ones, and returns the names of the objects that it has locked.
 func (s *lockingStore) lockFor(days int, except ...string) ([]string, error) {
 	s.locked = map[string]int{}
@@ -103,7 +110,7 @@ func TestObjectLock(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *lockingStore){
 		"copies outlast the key": lockedCopiesOutlastTheKey, "resume": lockingResumes, "tampering": lockingAfterTampering, "space": spaceAfterLocks,
 		"backdated junk": backdatedJunk, "false notes": falseNotes, "damaged index": lockingPastDamage, "deleted copy": deletedCopyIsReported,
-		"late label": lateLabelIsLocked, "later format": junkOfLaterFormat,
+		"late label": lateLabelIsLocked, "later format": junkOfLaterFormat, "unconfirmed": unconfirmedLocks, "uploads": uploadsAreLocked,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -124,6 +131,9 @@ func TestObjectLock(t *testing.T) {
 		}
 	})
 	t.Run("longer governance", func(t *testing.T) { longerGovernance(t, newLockingStore(t, server, server.VersionedConfig(t, true))) })
+	t.Run("longer default", func(t *testing.T) {
+		uploadsKeepLongerDefault(t, newLockingStore(t, server, server.LockingConfig(t, 9)))
+	})
 	t.Run("requests", func(t *testing.T) { requestsForLocks(t, server) })
 	t.Run("no Object Lock", func(t *testing.T) {
 		_, err := newLockingStore(t, server, server.VersionedConfig(t, false)).CheckObjectLock(t.Context())
@@ -161,7 +171,7 @@ func lockedCopiesOutlastTheKey(t *testing.T, s *lockingStore) {
 	lost := copyOf(t, r, unlocked)
 	must(s.lockFor(2, unlocked.name))(t)
 	check(t, r.SetClusterDescription(ctx, "cluster", []byte("users")))
-	check(t, r.LockDescription(ctx, s, "cluster", inDays(2)))
+	check(t, errors.Join(r.LockMarker(ctx, s, inDays(2)), r.LockDescription(ctx, s, "cluster", inDays(2))))
 
 	intrusion := s3test.NextSecond()
 	s.server.Destroy(t, s.config)

@@ -34,7 +34,7 @@ func backdatedJunk(t *testing.T, s *lockingStore) {
 	c := copyOf(t, s.r, v)
 	check(t, errors.Join(s.r.SetLabel(ctx, c.Medium, []byte("label")), s.r.SetClusterDescription(ctx, "cluster", []byte("users"))))
 	must(s.lockFor(1))(t)
-	check(t, s.r.LockDescription(ctx, s, "cluster", inDays(1)))
+	check(t, errors.Join(s.r.LockMarker(ctx, s, inDays(1)), s.r.LockDescription(ctx, s, "cluster", inDays(1))))
 	before, lastYear := s3test.NextSecond(), inDays(-365)
 
 	for _, name := range s.names(packsPrefix, indexPrefix) {

@@ -196,6 +196,12 @@ func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote, existing boo
 	if store.Created() {
 		out.Store = "created"
 	}
+	// Copies and restores list no versions, so the remote is of use without, and its account need not have the permission.
+	if out.Versioned {
+		if err := store.CheckVersions(ctx); err != nil && !errors.Is(err, atoll.ErrDenied) {
+			b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: r.Name, Text: fmt.Sprintf("--lock, --as-of and --purge-after will be refused: %v", err)})
+		}
+	}
 	if r.ReadOnly {
 		return b.checkAtOthers(ctx, r, "")
 	}

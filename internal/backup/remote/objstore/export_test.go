@@ -19,3 +19,6 @@ func DialOnly(s Store, allowed string) {
 
 // WatchSyncs makes a directory store call fn instead of syncing a file.
 func WatchSyncs(s Store, fn func(*os.File) error) { s.(*directory).sync = fn }
+
+// StandardVersionListing is for the fuzz test.
+func StandardVersionListing(page []byte) ([]byte, error) { return standardVersionListing(page) }

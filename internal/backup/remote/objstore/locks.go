@@ -18,16 +18,32 @@ var ErrNoObjectLock = fmt.Errorf("the store has no Object Lock: %w", atoll.ErrIn
 var ErrGoverned = fmt.Errorf("it has a longer lock in governance mode: %w", atoll.ErrInvalid)
 
 func (s *s3) CheckObjectLock(ctx context.Context) (governance bool, err error) {
+	mode, _, err := s.defaultRetention(ctx)
+	return mode == minio.Governance, err
+}
+
+// defaultRetention returns ErrNoObjectLock, or the bucket's default retention, which may be zero.
+func (s *s3) defaultRetention(ctx context.Context) (minio.RetentionMode, time.Duration, error) {
 	var state string
 	var mode *minio.RetentionMode
-	err = s.retry(ctx, "read", "the Object Lock configuration", func() (err error) {
-		state, mode, _, _, err = s.client.GetObjectLockConfig(ctx, s.bucket)
+	var count *uint
+	var unit *minio.ValidityUnit
+	err := s.retry(ctx, "read", "the Object Lock configuration", func() (err error) {
+		state, mode, count, unit, err = s.client.GetObjectLockConfig(ctx, s.bucket)
 		return err
 	})
 	if errors.Is(err, atoll.ErrInvalid) || errors.Is(err, atoll.ErrUnsupported) || err == nil && state != "Enabled" {
-		return false, ErrNoObjectLock
+		return "", 0, ErrNoObjectLock
 	}
-	return mode != nil && *mode == minio.Governance, err
+	if err != nil || mode == nil || count == nil || unit == nil {
+		return "", 0, err
+	}
+	const mostDays = 100 * 365 // This is S3's limit, and fits into a Duration.
+	days := min(*count, mostDays)
+	if *unit == minio.Years {
+		days = min(days*365, mostDays)
+	}
+	return *mode, time.Duration(days) * 24 * time.Hour, nil
 }
 
 func (s *s3) Now(ctx context.Context) (time.Time, error) {

@@ -77,6 +77,8 @@ func classify(err error) (again bool, kind error) {
 		return false, atoll.ErrIdentity
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return false, atoll.ErrInvalid
+	case errors.Is(err, errNoVersions):
+		return false, atoll.ErrUnsupported
 	case errors.Is(err, errStalled):
 		return true, atoll.ErrTimeout
 	case status == 0:

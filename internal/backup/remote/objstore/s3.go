@@ -15,6 +15,8 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -32,6 +34,7 @@ type s3 struct {
 	config    Config
 
 	credentials *renewable
+	uploadLocks atomic.Pointer[uploadLocks]
 }
 
 func openS3(u *url.URL, c Config) (Store, error) {
@@ -80,9 +83,11 @@ func openS3(u *url.URL, c Config) (Store, error) {
 	return &s3{client: client, transport: transport, bucket: bucket, prefix: prefix, config: c, credentials: keys}, nil
 }
 
-func (s *s3) Put(ctx context.Context, name string, data []byte) error {
-	if err := checkName(name); err != nil {
-		return err
+// put stores an object, with a lock unless lockedUntil is zero.
+func (s *s3) put(ctx context.Context, name string, data []byte, lockedUntil time.Time) error {
+	o := minio.PutObjectOptions{DisableContentSha256: true} // The option only turns off the signature of each chunk.
+	if !lockedUntil.IsZero() {
+		o.Mode, o.RetainUntilDate = minio.Compliance, lockedUntil
 	}
 	sum := sha256.Sum256(data) // The sum is signed, so the server refuses a body that changed in transit.
 	digest := md5.Sum(data)    // A bucket with Object Lock refuses uploads without Content-MD5.
@@ -90,8 +95,7 @@ func (s *s3) Put(ctx context.Context, name string, data []byte) error {
 	return s.retry(ctx, "write", name, func() error {
 		body := &borrowedReader{data: data}
 		defer body.giveBack()
-		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, body, int64(len(data)), contentMD5, hex.EncodeToString(sum[:]),
-			minio.PutObjectOptions{DisableContentSha256: true}) // The option only turns off the signature of each chunk.
+		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, body, int64(len(data)), contentMD5, hex.EncodeToString(sum[:]), o)
 		if err == nil && info.ETag == "" {
 			return errors.New("the answer has no ETag, so it is not from an S3 server")
 		}

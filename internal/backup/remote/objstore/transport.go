@@ -98,7 +98,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 			t.storeTime.Store(date.Unix())
 		}
-		if err := checkListing(resp); err != nil {
+		if err := checkListing(resp, query.Has("versions")); err != nil {
 			return nil, err
 		}
 	}
@@ -123,7 +123,7 @@ func checkNotFound(resp *http.Response) error {
 
 // checkListing refuses an answer that is no listing. minio-go takes any XML, such as a gateway's
 // error page, for an empty one, and what is not listed may be taken for unused.
-func checkListing(resp *http.Response) error {
+func checkListing(resp *http.Response, versions bool) error {
 	page, err := io.ReadAll(io.LimitReader(resp.Body, maxListingBytes))
 	_ = resp.Body.Close()
 	if err != nil {
@@ -132,6 +132,11 @@ func checkListing(resp *http.Response) error {
 	has := func(text string) bool { return bytes.Contains(page, []byte(text)) }
 	if named := has("ListBucketResult") || has("ListObjectsV2") || has("ListVersionsResult"); !named || !has("IsTruncated>") {
 		return errors.New("the answer is not an S3 listing")
+	}
+	if versions {
+		if page, err = standardVersionListing(page); err != nil {
+			return err
+		}
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(page))
 	return nil

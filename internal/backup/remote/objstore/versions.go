@@ -33,6 +33,10 @@ type Bucket interface {
 	// Lock keeps a version in compliance mode until a time. It never shortens a lock, so it fails with
 	// ErrGoverned for a version that is locked for longer in governance mode.
 	Lock(ctx context.Context, v Version, until time.Time) error
+	// LockUploads has Put lock each object in compliance mode until the time for its name, until stop is called. For a
+	// zero time, or if the bucket's default retention is longer, Put sends no lock. If the store refuses one, Put stores that
+	// object and all later ones without.
+	LockUploads(ctx context.Context, until func(name string) time.Time) (stop func(), err error)
 	// LockedUntil returns the end of a version's lock in compliance mode, or zero.
 	LockedUntil(ctx context.Context, v Version) (time.Time, error)
 	// Now returns the store's time.
