@@ -28,12 +28,12 @@ func split(ns int64) (uint64, uint32) {
 
 func join(sec uint64, ns uint32) int64 { return fs.Nanoseconds(int64(sec), int(ns)) }
 
-func fill(a *fs.Attr, out *gofuse.Attr) {
+func (r *raw) fill(a *fs.Attr, out *gofuse.Attr) {
 	out.Ino, out.Size, out.Blocks = a.Ino, uint64(a.Size), uint64(a.Blocks)
 	out.Atime, out.Atimensec = split(a.Atime)
 	out.Mtime, out.Mtimensec = split(a.Mtime)
 	out.Ctime, out.Ctimensec = split(a.Ctime)
-	out.Mode, out.Nlink, out.Uid, out.Gid, out.Rdev = a.Mode, a.Nlink, a.UID, a.GID, a.Rdev
+	out.Mode, out.Nlink, out.Uid, out.Gid, out.Rdev = r.shownMode(a), a.Nlink, a.UID, a.GID, a.Rdev
 	out.Blksize = 4096
 }
 
@@ -42,7 +42,7 @@ func (r *raw) entry(a *fs.Attr, out *gofuse.EntryOut) {
 	timeout := r.cacheTimeout()
 	out.SetEntryTimeout(timeout)
 	out.SetAttrTimeout(timeout)
-	fill(a, &out.Attr)
+	r.fill(a, &out.Attr)
 	out.Ino |= r.base
 	if r.slot != nil {
 		r.slot.known.Add(1)
@@ -106,7 +106,7 @@ func (r *raw) GetAttr(_ <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrO
 	if !begun.IsZero() {
 		out.SetTimeout(r.c.LeaseAttr(&a, begun))
 	}
-	fill(&a, &out.Attr)
+	r.fill(&a, &out.Attr)
 	out.Ino |= r.base
 	return gofuse.OK
 }
@@ -148,7 +148,7 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 		r.hint(fs.Change{Ino: a.Ino, Data: true}) // it takes the file's time from this answer without a look
 	}
 	out.SetTimeout(r.cacheTimeout())
-	fill(&a, &out.Attr)
+	r.fill(&a, &out.Attr)
 	return gofuse.OK
 }
 

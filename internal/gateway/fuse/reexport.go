@@ -9,6 +9,7 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -17,6 +18,7 @@ import (
 // which every ticket keeps. No kernel sets these bits, and older primaries ignore them.
 const (
 	// FlagNFSExport keeps a file handle from naming another file, and makes changes of names and attributes durable at once.
+	// Modes give nobody more than ACLs do.
 	FlagNFSExport = 1 << 30
 	// FlagGMTVersions lists versions by their times, as Samba's shadow_copy2 expects.
 	FlagGMTVersions = 1 << 31
@@ -61,6 +63,20 @@ func (r *raw) generation(a *fs.Attr) uint64 {
 
 // fold reduces a number to the 32 bits that a handle has for the generation.
 func fold(n uint64) uint64 { return uint64(uint32(n>>32) + uint32(n)) }
+
+// shownMode returns the mode that the kernel gets. NFS-Ganesha opens files as root, after it has checked the client
+// against the mode alone, where the group's bits are an ACL's mask.
+func (r *raw) shownMode(a *fs.Attr) uint32 {
+	if !r.nfsExport {
+		return a.Mode
+	}
+	ownerOnly := a.Mode &^ 0o077
+	mode, acl, err := r.c.AccessACL(a.Ino)
+	if err != nil {
+		return ownerOnly
+	}
+	return ownerOnly | a.Mode&files.ModeWithoutACL(mode, acl) // a may have the mask of an ACL that has been removed since.
+}
 
 // commitForNFS makes a change of names or attributes durable. NFS clients never send one again, and NFS-Ganesha does
 // not sync it. A replay therefore never creates a file anew, which would give it another generation.

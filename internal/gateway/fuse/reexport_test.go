@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"os"
 	"slices"
@@ -181,6 +182,51 @@ func TestExportedListingOmitsShareState(t *testing.T) {
 		if entries, err := os.ReadDir(dir); len(entries) != want {
 			t.Errorf("%s lists %d entries, want %d: %v", dir, len(entries), want, err)
 		}
+	}
+}
+
+// An exported mount shows a mode that gives nobody more than the ACL, also one that another mount sets later.
+func TestExportedModeObeysACL(t *testing.T) {
+	const owner, user, ownGroup, group, mask, other = 1, 2, 4, 8, 0x10, 0x20
+	p := newPrimary(t)
+	plain, exported := p.mount(false, Options{}).Dir(), p.mount(true, Options{Flags: FlagNFSExport}).Dir()
+	for name, c := range map[string]struct {
+		entries [][2]byte
+		want    os.FileMode
+	}{
+		"user-admitted":  {[][2]byte{{owner, 6}, {user, 6}, {ownGroup, 0}, {mask, 6}, {other, 0}}, 0o600},
+		"user-excluded":  {[][2]byte{{owner, 6}, {user, 0}, {ownGroup, 4}, {mask, 4}, {other, 4}}, 0o600},
+		"user-limited":   {[][2]byte{{owner, 7}, {user, 5}, {ownGroup, 7}, {mask, 7}, {other, 7}}, 0o755},
+		"user-masked":    {[][2]byte{{owner, 7}, {user, 7}, {ownGroup, 7}, {mask, 4}, {other, 7}}, 0o744},
+		"group-excluded": {[][2]byte{{owner, 7}, {ownGroup, 7}, {group, 0}, {mask, 7}, {other, 5}}, 0o770},
+		"group-admitted": {[][2]byte{{owner, 7}, {ownGroup, 5}, {group, 7}, {mask, 7}, {other, 5}}, 0o755},
+		"only-a-mask":    {[][2]byte{{owner, 6}, {ownGroup, 4}, {mask, 6}, {other, 6}}, 0o646},
+		"only-a-mode":    {[][2]byte{{owner, 6}, {ownGroup, 6}, {other, 4}}, 0o664},
+	} {
+		acl := binary.LittleEndian.AppendUint32(nil, 2)
+		for _, e := range c.entries {
+			acl = binary.LittleEndian.AppendUint32(append(acl, e[0], 0, e[1], 0), 2002)
+		}
+		want := func(path string) {
+			t.Helper()
+			info, err := os.Stat(exported + path)
+			if no(t, err); info.Mode().Perm() != c.want {
+				t.Errorf("%s has the mode %v, want %v", path, info.Mode(), c.want)
+			}
+		}
+		file, dir := "/"+name, "/"+name+".d"
+		shell(t, exported, "touch ."+file+"; mkdir ."+dir+"; stat ."+file+" ."+dir)
+		no(t, errors.Join(unix.Setxattr(plain+file, aclName, acl, 0), unix.Setxattr(plain+dir, aclName, acl, 0)))
+		want(file)
+		want(dir)
+		no(t, os.Truncate(exported+file, 1))
+		want(file)
+		no(t, unix.Setxattr(plain+dir, "system.posix_acl_default", acl, 0))
+		no(t, os.WriteFile(exported+dir+"/heir", nil, 0o777))
+		want(dir + "/heir")
+	}
+	if got := shell(t, plain, "stat -c %a user-admitted user-excluded"); got != "660 644" {
+		t.Errorf("the other mount shows the modes %s", got)
 	}
 }
 
