@@ -129,11 +129,12 @@ func Run(ctx context.Context, app *App, root *cobra.Command, args []string) int 
 
 // strict makes every group of commands refuse a word that is none of them (by
 // itself cobra would print the group's help and succeed), and wrong arguments
-// wrong usage.
+// and flags without effect wrong usage.
 func strict(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		strict(sub)
 	}
+	c.PreRunE = checkFlags
 	if check := c.Args; check != nil {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if err := check(c, args); err != nil {

@@ -137,9 +137,6 @@ and refuses a volume with any other data. --mount mounts the file system.`,
 			}
 			shared = shared || cmd.Flags().Changed("exclusive") && !o.Exclusive && o.mount == ""
 			o.Exclusive = !shared && !o.ReadOnly
-			if o.foreground && (o.mkfs != "" || o.mount != "") {
-				a.Hint("--foreground only serves the device: --mkfs and --mount have no effect")
-			}
 			if o.foreground {
 				return a.serveAttachment(cmd, volumeName(args[0]), o)
 			}

@@ -168,9 +168,6 @@ is incomplete, or a repair has to wait.`,
 			for i := range args {
 				args[i] = volumeName(args[i])
 			}
-			if len(disks) > 0 && data == "" {
-				return client.Usagef("--disk requires --data")
-			}
 			s := &checkSum{a: a, read: read}
 			var err error
 			if data != "" {

@@ -1,15 +1,18 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -312,7 +315,7 @@ command fails. Retry when the volume is idle.`,
 			name := volumeName(args[0])
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				p := a.NewProgress(name, 0)
-				freed, err := Sparsify(ctx, &Image{C: c, Name: name, Conns: t.Conns}, p.Reach)
+				freed, err := Sparsify(ctx, &Image{C: c, Name: name, Conns: t.Conns}, t.Concurrency, p.Reach)
 				p.End(err)
 				if errors.Is(err, atoll.ErrConflict) {
 					err = api.WithHint(err, "the volume was written meanwhile; retry when it is idle")
@@ -337,7 +340,7 @@ const sparsifyPiece = 1 << 20
 
 // Sparsify makes holes of zeros in a private successor of the head, which then
 // takes its place.
-func Sparsify(ctx context.Context, m *Image, progress func(done, total int64)) (freed int64, err error) {
+func Sparsify(ctx context.Context, m *Image, concurrency int, progress func(done, total int64)) (freed int64, err error) {
 	stage, err := Target{m}.Begin(ctx, "", true)
 	if err != nil {
 		return 0, err
@@ -346,7 +349,7 @@ func Sparsify(ctx context.Context, m *Image, progress func(done, total int64)) (
 	if !ok {
 		return 0, errors.Join(fmt.Errorf("sparsify %s: %w", m.Name, atoll.ErrUnsupported), stage.Abort(ctx))
 	}
-	freed, err = punchZeros(ctx, s, progress)
+	freed, err = punchZeros(ctx, s, concurrency, progress)
 	if err == nil && freed > 0 {
 		err = s.Commit(ctx, nil)
 	}
@@ -358,41 +361,43 @@ func Sparsify(ctx context.Context, m *Image, progress func(done, total int64)) (
 	return freed, nil
 }
 
-// punchZeros makes holes of the zeros in a stage.
-func punchZeros(ctx context.Context, s *diffStage, progress func(done, total int64)) (freed int64, err error) {
+// punchZeros makes holes of the zeros in a stage, with so many reads in flight.
+func punchZeros(ctx context.Context, s *diffStage, concurrency int, progress func(done, total int64)) (int64, error) {
+	var freed atomic.Int64
+	pieces, ctx := errgroup.WithContext(ctx)
+	pieces.SetLimit(max(concurrency, 1))
 	size := s.disk.Size()
-	buf := host.Alloc(sparsifyPiece)
-	defer buf.Release()
 	for off := int64(0); off < size; {
 		n, data := int64(0), false
 		err := s.disk.Holes(ctx, off, min(1<<30, size-off), func(m int64, hole bool) bool {
 			n, data = min(m, size-off), !hole
 			return false
 		})
-		if err != nil {
-			return freed, err
+		if err == nil && n <= 0 {
+			err = fmt.Errorf("list holes at %d: no response: %w", off, atoll.ErrInvalid)
 		}
-		if n <= 0 {
-			return freed, fmt.Errorf("list holes at %d: no response: %w", off, atoll.ErrInvalid)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return 0, cmp.Or(pieces.Wait(), err)
 		}
-		if data {
+		if at := off; data {
 			n = min(n, sparsifyPiece)
-			b := buf.Bytes()[:n]
-			if err := s.disk.ReadAt(ctx, b, off); err != nil {
-				return freed, err
-			}
-			if err := punch(ctx, s, b, off, &freed); err != nil {
-				return freed, err
-			}
+			pieces.Go(func() error { return punch(ctx, s, at, n, &freed) })
 		}
 		off += n
 		progress(off, size)
 	}
-	return freed, nil
+	err := pieces.Wait()
+	return freed.Load(), err
 }
 
-// punch makes holes of the blocks of zeros in b, which are the bytes at off.
-func punch(ctx context.Context, s *diffStage, b []byte, off int64, freed *int64) error {
+// punch makes holes of the blocks of zeros among length bytes at off.
+func punch(ctx context.Context, s *diffStage, off, length int64, freed *atomic.Int64) error {
+	buf := host.Alloc(sparsifyPiece)
+	defer buf.Release()
+	b := buf.Bytes()[:length]
+	if err := s.disk.ReadAt(ctx, b, off); err != nil {
+		return err
+	}
 	start := -1 // of a run of zeros
 	for i := 0; i <= len(b); i += atoll.BlockSize {
 		zero := i < len(b) && host.AllZero(b[i:min(i+atoll.BlockSize, len(b))])
@@ -404,7 +409,7 @@ func punch(ctx context.Context, s *diffStage, b []byte, off int64, freed *int64)
 			if err := s.disk.Zero(ctx, off+int64(start), n); err != nil {
 				return err
 			}
-			*freed += n
+			freed.Add(n)
 			start = -1
 		}
 	}

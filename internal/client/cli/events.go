@@ -29,8 +29,8 @@ repairs, failovers, certificate changes, refused callers, and every command that
 changed something. Dry runs are not recorded. The cluster keeps 5,000 changes
 by administrators, and as many by other users. Refusals displace neither.
 
-The kinds are node, server, move, medium, health, controller, security, call
-and flush.`,
+The kinds are node, server, move, medium, remote, health, controller, security,
+call and flush.`,
 		Args: cobra.NoArgs,
 		Example: `  atoll events --since 1h
   atoll events -f --level warn

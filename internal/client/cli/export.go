@@ -41,7 +41,6 @@ func (f *FileFlags) add(cmd *cobra.Command) {
 func (f *FileFlags) addForExport(cmd *cobra.Command) {
 	f.add(cmd)
 	addAllowHoles(cmd, &f.allowHoles)
-	cmd.MarkFlagsMutuallyExclusive("allow-holes", "resume") // A resumed export would not list the earlier holes.
 }
 
 // args reads the arguments before FILE, and FILE.
@@ -73,6 +72,9 @@ func (f *FileFlags) noDirectory(err error) error {
 // Write lets fn write the file, or standard output for "-".
 func (a *App) Write(f FileFlags, fn func(w io.Writer) error) error {
 	if f.Path == "-" {
+		if f.resume || f.checksum {
+			return client.Usagef("--resume and --checksum keep a second file beside the export, so they need a file instead of -")
+		}
 		// A reader that goes away is an error to be told, not the end: there is
 		// something to clean up.
 		signal.Ignore(syscall.SIGPIPE)
@@ -162,6 +164,7 @@ func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFl
 // exportAs writes a volume in a container.
 func (a *App) exportAs(ctx context.Context, m transfer.Image, s Spec, container diskimage.Container, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
 	if container == diskimage.RBD {
+		f.checksum = f.checksum && f.Path != "-" // This format also has its checksums inside.
 		err = a.Write(f, func(w io.Writer) (err error) {
 			res, err = transfer.ExportImage(ctx, m, w, o)
 			return err

@@ -50,6 +50,9 @@ damaged file is downloaded as NAME.atoll-damaged, with zeros for what is lost.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if !recursive {
+				return client.Usagef("--recursive=false: directories are always copied recursively")
+			}
 			return a.copyFiles(cmd, args[:len(args)-1], args[len(args)-1], o, allowHoles)
 		},
 		ValidArgsFunction: a.completeArgs,

@@ -47,6 +47,9 @@ back to their original paths.`,
 			if err != nil {
 				return err
 			}
+			if s.path != "" {
+				return client.Usagef("%q: this command applies to a whole file system; want its name", args[0])
+			}
 			if set := cmd.Flags().Changed("days"); set && back != "" || days < 0 {
 				return client.Usagef("want --days with 0 or more, or --put-back with an hour")
 			}

@@ -30,8 +30,6 @@ PYTHONPATH. --wheel writes a wheel for pip and prints its path.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
-			case env && wheel:
-				return client.Usagef("--env or --wheel, not both")
 			case wheel:
 				return a.pythonWheel(dir, cmd.Root().Version)
 			case !env:

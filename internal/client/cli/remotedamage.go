@@ -50,7 +50,6 @@ result. Any flag but --off turns scrubs on.`,
 	f.Int32Var(&percent, "percent", 0, "share of the data that each scrub downloads, 0 to 100")
 	f.BoolVar(&q.Now, "now", false, "start the next scrub now")
 	f.BoolVar(&q.Off, "off", false, "start no more scrubs")
-	cmd.MarkFlagsMutuallyExclusive("now", "off")
 	return cmd
 }
 

@@ -265,9 +265,6 @@ func (a *App) trashPurge() *cobra.Command {
 				}
 				req.ExpiredBefore = timestamppb.New(t)
 			}
-			if all && cmd.Flags().Changed("expired-before") {
-				return client.Usagef("--all also deletes what has not expired; want either that or --expired-before")
-			}
 			if all {
 				req.ExpiredBefore = nil
 			}

@@ -33,8 +33,6 @@ func (a *App) addUnclaimedFlags(cmd *cobra.Command) {
 		adopts, discards := f.Changed("adopt"), f.Changed("discard")
 		checks := len(args) > 0 || f.Changed("read") || f.Changed("data") || f.Changed("disk")
 		switch {
-		case !adopts && u.name+u.kind+u.size != "":
-			return client.Usagef("--as, --kind and --size require --adopt")
 		case !adopts && !discards:
 			return check(cmd, args)
 		case checks || adopts && discards:

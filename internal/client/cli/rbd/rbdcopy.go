@@ -167,7 +167,7 @@ func (r *rbdCall) copyImage(history bool) error {
 func (r *rbdCall) sparsify() error {
 	return r.with(snapNone, func(ctx context.Context, _ *api.Client, _ cli.Spec, m *cli.Image, _ *atollv1.Volume) error {
 		p := r.percent("Image sparsify")
-		_, err := cli.Sparsify(ctx, m, p.Update)
+		_, err := cli.Sparsify(ctx, m, r.flags().Concurrency, p.Update)
 		return finish(p, "sparsify error", err)
 	})
 }
