@@ -87,7 +87,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 func newClone(open, rec catalog.Medium, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
 	m := catalog.Medium{Name: r.Name, Kind: rec.Kind, Owner: cmp.Or(r.Owner, rec.Owner)}
 	err := settings.Clone(&m, settings.WithBucketOf(open, rec), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
-	return m, err
+	return m, cmp.Or(checkCache(r.Cache, rec.Kind), err)
 }
 
 // shorten cuts a name for a memo.

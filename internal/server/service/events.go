@@ -19,6 +19,9 @@ import (
 // levels lists the levels of events in order of severity.
 var levels = []string{"info", "warn", "error"}
 
+// eventKinds lists the kinds of events.
+var eventKinds = []string{"call", "controller", catalog.FlushEvent, "health", "medium", "move", "node", "remote", "security", "server"}
+
 // eventFilter is what a caller wants to see.
 type eventFilter struct {
 	kinds  []string
@@ -30,6 +33,11 @@ func newEventFilter(r *atollv1.ListEventsRequest) (eventFilter, error) {
 	f := eventFilter{kinds: r.Kinds, object: r.Object, level: slices.Index(levels, cmp.Or(r.MinLevel, levels[0]))}
 	if f.level < 0 {
 		return f, fmt.Errorf("level %q: want info, warn or error: %w", r.MinLevel, atoll.ErrInvalid)
+	}
+	for _, kind := range r.Kinds {
+		if !slices.Contains(eventKinds, kind) {
+			return f, fmt.Errorf("kind of event %.40q: want one of %s: %w", kind, strings.Join(eventKinds, ", "), atoll.ErrInvalid)
+		}
 	}
 	return f, nil
 }

@@ -107,7 +107,7 @@ func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetSettingsRequest)
 	}
 	p := withClasses(next.Redundancy, next.Classes)
 	p.Compress = next.Compress
-	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), b.checkClasses(p, m.Policy)); err != nil {
+	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), checkCache(r.GetCache(), m.Kind), b.checkClasses(p, m.Policy)); err != nil {
 		return err
 	}
 	return settings.Change(m, func(s *settings.Settings) { *s = next })

@@ -36,7 +36,7 @@ func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) er
 	if err := b.checkRow(ctx, who, request); err != nil {
 		return err
 	}
-	if err := b.checkBucketLevel(request); err != nil {
+	if err := cmp.Or(checkFields(request), b.checkBucketLevel(request)); err != nil {
 		return err
 	}
 	if err := b.guardLocks(ctx, who, request); err != nil {
