@@ -96,17 +96,29 @@ read_settings() {
   done
 }
 
+# Samba lets several servers listen on one port, and the kernel then divides the connections among them. A share that
+# tried again would take the port while the other one restarts.
+check_unused() {
+  local addresses="\\*|0\\.0\\.0\\.0|$address|\\[::ffff:$address]"
+  [[ ! $(ss -Hltn "sport = :$port") =~ \ ($addresses)(%[^:]+)?:$port\  ]] ||
+    refuse "another server listens on $address:$port; stop it, or set another ADDRESS or PORT"
+  [ -z "$interface" ] || ! has_address || refuse "this machine has ADDRESS=$address already; a floating address must be unused"
+}
+
 # Only the machine that holds the medium runs keepalived, so the address never leads to a second server.
 take_address() {
   if [ -z "$interface" ]; then
     [[ $address == 127.* ]] || has_address || fail "this machine lacks ADDRESS=$address; a floating address needs INTERFACE"
     return
   fi
-  render keepalived.conf address interface router_id here dir
+  # keepalived disables a check whose program it distrusts, such as one below a symbolic link, and runs on without it.
+  shell=$(realpath "$BASH")
+  render keepalived.conf address interface router_id shell here dir
   touch "$dir/alive"
-  rm -f "$dir"/{keepalived,vrrp}.pid
+  rm -f "$dir"/{keepalived,vrrp}.pid "$dir/checked"
   keepalived --dont-fork --log-console --no-syslog --vrrp --use-file "$dir/keepalived.conf" --pid "$dir/keepalived.pid" --vrrp_pid "$dir/vrrp.pid" 9>&- &
   floater=$!
+  await "$floater" "keepalived does not run $shell, and would keep $address without the medium" test -e "$dir/checked"
   await "$floater" "keepalived has not taken $address; does another machine use ROUTER_ID=$router_id?" has_address
 }
 
@@ -141,9 +153,14 @@ trap 'exit 0' TERM INT
 # A share that was killed has left its address, which another machine may have taken since.
 [ ! -e "$dir/keepalived.pid" ] || drop_address || true
 acquire
-take_address
-start
+# Shares of one address start in turn, so that each sees the others. No server may inherit the lock.
+exec 8>"${dir%/*}/$address.lock"
+interruptibly flock 8
+check_unused
+take_address 8>&-
+start 8>&-
 await "$server" "the server does not listen on $address:$port" listens
+exec 8>&-
 report "serving $medium on $address:$port"
 while interruptibly held; do
   touch "$dir/alive"

@@ -1,12 +1,15 @@
 package shares_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -134,6 +137,8 @@ func TestPages(t *testing.T) {
 		client.run(command)
 	}
 	client.run("listing=$(nfs-ls 'nfs://10.0.0.1/photos?version=4') && [[ $listing != *.atoll* ]]")
+	checkSecondShare(server, client)
+	checkACLs(server, client)
 	checkPreviousVersions(server, client)
 	checkRestore(server, client)
 
@@ -177,6 +182,43 @@ func checkRefusals(server *host) {
 	removal, err := os.ReadFile("../../deploy/packaging/preremove.sh")
 	must(server.t, err)
 	server.fails("set -- remove\n"+string(removal), "atoll-iscsi@disk1.service\natoll-nfs@photos.service\natoll-smb@docs.service\n")
+}
+
+// checkSecondShare starts another SMB share on the first one's port.
+func checkSecondShare(server, client *host) {
+	server.run("atoll fs create scans && cp /etc/atoll/smb-{docs,scans}.conf")
+	server.fails("systemctl start atoll-smb@scans", "failed")
+	server.until("journalctl --unit atoll-smb@scans", "another server listens on 10.0.0.1:445")
+	server.until("systemctl show --property ActiveState atoll-smb@scans", "failed")
+	server.listensOn("10.0.0.1:2049", "10.0.0.1:3260", "10.0.0.1:445")
+	client.run("smbclient //10.0.0.1/docs -U alice -c ls")
+}
+
+// checkACLs has another mount give ACLs to what NFS clients have read before.
+func checkACLs(server, client *host) {
+	read := func(name string, uid int) string {
+		return fmt.Sprintf("nfs-cat 'nfs://10.0.0.1/photos/%s?version=4&uid=%d&gid=3000'", name, uid)
+	}
+	server.run(`atoll mount photos /mnt && cd /mnt && mkdir -m 755 room && echo text | tee board memo room/plan &&
+		chown 2001:3000 board memo && chmod 640 board && chmod 644 memo room/plan`)
+	// The entries are for the owner, the user 2002, the group, the mask and others.
+	for name, rights := range map[string][5]byte{"board": {6, 6, 0, 6, 0}, "memo": {6, 0, 4, 4, 4}, "room": {7, 0, 5, 5, 5}} {
+		path, denied := name, 2002
+		if name == "room" {
+			path += "/plan"
+		} else if name == "board" {
+			denied = 2003
+		}
+		client.until(read(path, denied), "text")
+		acl := binary.LittleEndian.AppendUint32(nil, 2)
+		for i, tag := range []byte{1, 2, 4, 0x10, 0x20} {
+			acl = binary.LittleEndian.AppendUint32(append(acl, tag, 0, rights[i], 0), 2002)
+		}
+		must(server.t, unix.Setxattr("/proc/"+server.pid()+"/root/mnt/"+name, "system.posix_acl_access", acl, 0))
+		client.fails(read(path, denied), "NFS4ERR_ACCESS")
+	}
+	client.run(read("board", 2001))
+	server.run("atoll umount /mnt")
 }
 
 func checkPreviousVersions(server, client *host) {
@@ -240,6 +282,10 @@ func TestFailover(t *testing.T) {
 	first.says("serving")
 	second.says("standing by")
 	second.listensOn()
+	// From release 2.3 on, keepalived runs no check whose path has a symbolic link.
+	first.run(`program=$(sed -n 's/^ *script "\([^ ]*\).*/\1/p' /run/atoll-shares/nfs-photos/keepalived.conf); [ $(realpath $program) = $program ]`)
+	first.run("atoll fs create scans")
+	first.fails("env $(cat /etc/atoll/nfs-photos.conf) bash /usr/share/atoll/shares/share.sh smb scans", "a floating address must be unused")
 	c := connect(client, "10.0.0.10", "10.0.0.11", "10.0.0.12")
 	c.write()
 
