@@ -396,7 +396,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 		if v, ok := file.values[s.key]; ok {
 			value, origin = v.text, fmt.Sprintf("file %s:%d", file.path, v.line)
 		}
-		name := "ATOLL_" + strings.ToUpper(strings.ReplaceAll(s.key, "-", "_"))
+		name := variableOf(s.key)
 		if v, ok := env[name]; ok {
 			value, origin = v, "env "+name
 		}
@@ -423,7 +423,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 	}
 	c.completeAddresses()
 	c.fitMemory(cgroup.MemoryLimit(os.DirFS("/")))
-	return c, c.check()
+	return c, cmp.Or(c.check(), c.checkUnused(env))
 }
 
 // completeAddresses gives the default port to addresses without one.

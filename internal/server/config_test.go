@@ -27,7 +27,7 @@ func TestConfigPrecedence(t *testing.T) {
 		t.Fatal(err)
 	}
 	environ := []string{"HOME=/", "ATOLL_CONFIG=" + file, "ATOLL_SPARE=8", "ATOLL_RACK=r2", "ATOLL_DISK_LIMIT=5GB"}
-	c, err := load(t, environ, "--rack", "r3", "--token", "A1-secret")
+	c, err := load(t, environ, "--rack", "r3", "--token", "A1-secret", "--join", "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
 	}
