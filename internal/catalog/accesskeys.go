@@ -23,6 +23,7 @@ import (
 //	bucket
 //	prefix
 //	bucketOwner   the user who must own the bucket; release 0.3.0 neither writes nor reads it
+//	bucketId      the medium that is the bucket, whatever its name is by now; release 0.5.0 neither writes nor reads it
 //	mirrors       the IDs of the mirrors that have brought it from another cluster; from level 7 on
 //	standby       none of those has been promoted since, so it is not accepted; from level 7 on
 //	created       times; without expires it lasts until it is revoked
@@ -60,6 +61,10 @@ type AccessKey struct {
 	Expires     time.Time `json:"expires,omitzero"`
 	// BucketOwner must own Bucket, so that the key does not reach another user who takes that name.
 	BucketOwner string `json:"bucketOwner,omitempty"`
+	// BucketID ties the key to one medium. Without it, the key is for the medium that has the name, or first gets it.
+	BucketID atoll.MediumID `json:"bucketId,omitempty"`
+	// BucketDeleted says that this medium is in the trash or gone.
+	BucketDeleted bool `json:"-"`
 	// Mirrors has the IDs of the mirrors that have brought the key. It is on Standby until one is promoted.
 	Mirrors []string `json:"mirrors,omitempty"`
 	Standby bool     `json:"standby,omitempty"`
@@ -231,11 +236,27 @@ func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err er
 	if err = decode(got[0], &k); k.Standby {
 		return AccessKey{}, missing
 	}
-	return k, err
+	one := []AccessKey{k}
+	if err == nil {
+		err = c.findBuckets(ctx, one)
+	}
+	return one[0], err
 }
 
 // AccessKeys returns all keys, also those on standby, ordered by their IDs.
 func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
+	keys, err := c.storedAccessKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.findBuckets(ctx, keys); err != nil {
+		return nil, fmt.Errorf("list access keys: %w", err)
+	}
+	return keys, nil
+}
+
+// storedAccessKeys is AccessKeys with the names that the buckets had when the keys were written.
+func (c *Catalog) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, accessKeyPrefix, "", 0)

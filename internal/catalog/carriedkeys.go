@@ -25,8 +25,11 @@ type CarriedKey struct {
 	Expires     time.Time `json:"expires,omitzero"`
 }
 
-// Usable reports whether a client can sign requests with the key now, given the record of its user.
-func (k *AccessKey) Usable(u User) bool { return !k.Standby && !k.Expired(now()) && k.BelongsTo(u) }
+// Usable reports whether a client can sign requests with the key now, given the record of its user. One whose bucket
+// was deleted is not: another cluster would take it for a key of the bucket that has the name by now.
+func (k *AccessKey) Usable(u User) bool {
+	return !k.Standby && !k.BucketDeleted && !k.Expired(now()) && k.BelongsTo(u)
+}
 
 // Carried returns the key for another cluster. It may fail with crypt.ErrKey.
 func (k *AccessKey) Carried(ring *crypt.Keyring) (CarriedKey, error) {

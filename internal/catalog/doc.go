@@ -41,6 +41,8 @@
 //     no segment's nodes, and no segment is registered on either half afterwards (splits.go).
 //   - K10: While a medium's lock holds, no transaction deletes the medium or shortens that lock. None lowers
 //     the redundancy of a medium that holds locks, or of an ancestor of one (locks.go).
+//   - K11: A name is no identity. Rules and keys that name a medium stay with it (references.go), and a new user gets
+//     nothing that belongs to its name unless that is meant for it (newusers.go).
 //
 // Session.mu is held for memory work only.
 package catalog

@@ -64,6 +64,7 @@ import (
 //	/atoll/1/media/port/<8>             RedisPort: the database name that a TCP port serves
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
+//	/atoll/1/former-user/<name>         formerUser: the last removed user of that name
 //	/atoll/1/signon/secret              the identity provider's client secret
 //	/atoll/1/signon/check/<name>        SignOnCheck of a user
 //	/atoll/1/s3key/<id>                 AccessKey of an S3 client

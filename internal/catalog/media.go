@@ -345,6 +345,10 @@ func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Mediu
 	if err == nil && m.State == MediumDeleting && old.State == MediumDetached {
 		err = c.unpinned(ctx, m.ID)
 	}
+	refs := &references{c: c}
+	if err == nil {
+		err = refs.follow(ctx, old, &m)
+	}
 	if err != nil {
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
 	}
@@ -378,11 +382,11 @@ func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Mediu
 		t.If = append(t.If, cmps...)
 		t.Then = append(t.Then, Op{Key: nameKey(m.Name), Value: encode(w, m.ID)}, Op{Key: nameKey(old.Name), Delete: true})
 	}
-	res, ok, err := c.commit(ctx, w, t)
+	res, ok, err := refs.commit(ctx, w, t)
 	switch {
 	case err != nil:
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
-	case !ok && res.Got[0].Mod == kv.Mod && (head == nil || res.Got[1].Mod == head.Rev):
+	case !ok && len(refs.rules) == 0 && res.Got[0].Mod == kv.Mod && (head == nil || res.Got[1].Mod == head.Rev):
 		return Medium{}, fmt.Errorf("rename medium %q to %q: %w", old.Name, m.Name, atoll.ErrExist)
 	case !ok:
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, atoll.ErrConflict)

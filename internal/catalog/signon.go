@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -249,27 +248,4 @@ func (c *Catalog) RemoveSignOnCheck(ctx context.Context, name string, rev int64)
 		return fmt.Errorf("remove the last check of user %q: %w", name, err)
 	}
 	return nil
-}
-
-// OwnsAnything reports whether a directory or a medium, also one in the trash, has a name as its owner. It reads all their records.
-func (c *Catalog) OwnsAnything(ctx context.Context, name string) (bool, error) {
-	directories, err := c.Directories(ctx)
-	if err != nil {
-		return false, err
-	}
-	for _, d := range directories {
-		if d.Owner == name {
-			return true, nil
-		}
-	}
-	err = c.EachRecord(ctx, func(m Medium) error {
-		if m.Owner == name && (m.State == MediumLive || m.State == MediumTrashed) {
-			return atoll.ErrExist
-		}
-		return nil
-	})
-	if errors.Is(err, atoll.ErrExist) {
-		return true, nil
-	}
-	return false, err
 }

@@ -19,6 +19,8 @@ type Trash struct {
 	Bytes   int64     `json:"bytes,omitempty"` // in its segments, one copy; 0: not known
 	// Protected says that the medium has a protected version, and so never expires.
 	Protected bool `json:"protected,omitempty"`
+	// ExcludedBy has the names of the rules that excluded the medium, separated by spaces. They do again when it returns.
+	ExcludedBy string `json:"excludedBy,omitempty"`
 }
 
 // TrashMedium takes a live medium, as it was read at m.Rev, out of the tree: its
@@ -31,12 +33,12 @@ func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium
 	}
 	defer done()
 	w := c.mark()
-	name := nameKey(m.Name)
-	cmps, ops, out, err := c.discard(ctx, w, m, note)
+	name, refs := nameKey(m.Name), &references{c: c}
+	cmps, ops, out, err := c.discard(ctx, w, refs, m, note)
 	if err == nil {
 		var res TxnResult
 		var ok bool
-		res, ok, err = c.commit(ctx, w, Txn{If: cmps, Then: append(ops, Op{Key: name, Delete: true}), Read: []string{recordKey(m.ID)}})
+		res, ok, err = refs.commit(ctx, w, Txn{If: cmps, Then: append(ops, Op{Key: name, Delete: true}), Read: []string{recordKey(m.ID)}})
 		if err == nil && !ok {
 			err = atoll.ErrConflict
 		}
@@ -50,7 +52,7 @@ func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium
 
 // discard returns what puts a medium into the trash, but for its name: conditions,
 // writes, and the record. Nobody may own it at that moment.
-func (c *Catalog) discard(ctx context.Context, w string, m Medium, note Trash) ([]Cmp, []Op, Medium, error) {
+func (c *Catalog) discard(ctx context.Context, w string, refs *references, m Medium, note Trash) ([]Cmp, []Op, Medium, error) {
 	if note.Removed.IsZero() {
 		note.Removed = c.now()
 	}
@@ -75,7 +77,11 @@ func (c *Catalog) discard(ctx context.Context, w string, m Medium, note Trash) (
 		}
 		cmps = append(cmps, Cmp{Key: processKey(h.Process)})
 	}
+	live := m
 	m.State, m.Trash = MediumTrashed, &note
+	if err := refs.follow(ctx, live, &m); err != nil {
+		return nil, nil, live, err
+	}
 	return cmps, []Op{{Key: recordKey(m.ID), Value: encode(w, m)}, {Key: trashKey(m.ID), Value: encode(w, note)}}, m, nil
 }
 
@@ -155,17 +161,20 @@ func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string
 		if err == nil && m.State != MediumTrashed {
 			err = fmt.Errorf("it is not in the trash: %w", atoll.ErrNotExist)
 		}
-		w := c.mark()
+		w, refs := c.mark(), &references{c: c}
 		t := Txn{If: []Cmp{{Key: kv.Key, Rev: kv.Mod}}, Then: []Op{{Key: trashKey(id), Delete: true}}, Read: []string{recordKey(id)}}
 		if old := m; err == nil {
 			err = change(&m, w, &t)
 			err = cmp.Or(err, c.checkLocks(ctx, old, m))
+			if err == nil {
+				err = refs.follow(ctx, old, &m)
+			}
 		}
 		if err != nil {
 			return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
 		}
 		t.Then = append(t.Then, Op{Key: kv.Key, Value: encode(w, m)})
-		res, ok, err := c.commit(ctx, w, t)
+		res, ok, err := refs.commit(ctx, w, t)
 		if err != nil {
 			return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
 		}

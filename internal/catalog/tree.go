@@ -437,7 +437,7 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 		return m, nil, false, fmt.Errorf("it has that name: %w", atoll.ErrExist)
 	}
 	w := c.mark()
-	from := m.Name
+	from, refs := m.Name, &references{c: c}
 	m.Name = to
 	t := Txn{
 		If:   []Cmp{{Key: kv.Key, Rev: kv.Mod}},
@@ -447,23 +447,26 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 	var old *Medium
 	cmps, err := c.site(ctx, to, m.Owner, !o.NoParents)
 	if errors.Is(err, atoll.ErrExist) && o.Replace != nil {
-		cmps, old, err = c.replaced(ctx, w, to, m.ID, *o.Replace, &t)
+		cmps, old, err = c.replaced(ctx, w, refs, to, m.ID, *o.Replace, &t)
 		if errors.Is(err, atoll.ErrNotExist) {
 			return m, nil, false, nil // it was removed since: the name is free
 		}
+	}
+	if err == nil {
+		err = refs.follow(ctx, have, &m)
 	}
 	if err != nil {
 		return m, nil, false, err
 	}
 	t.If = append(t.If, cmps...)
-	res, ok, err := c.commit(ctx, w, t)
+	res, ok, err := refs.commit(ctx, w, t)
 	m.Rev = res.Rev
 	return m, old, ok, err
 }
 
 // replaced adds to a transaction what puts the medium of a name into the trash, to make
 // room for another one.
-func (c *Catalog) replaced(ctx context.Context, w, name string, by atoll.MediumID, note Trash, t *Txn) ([]Cmp, *Medium, error) {
+func (c *Catalog) replaced(ctx context.Context, w string, refs *references, name string, by atoll.MediumID, note Trash, t *Txn) ([]Cmp, *Medium, error) {
 	e, err := c.entry(ctx, name)
 	if err != nil {
 		return nil, nil, err
@@ -474,7 +477,7 @@ func (c *Catalog) replaced(ctx context.Context, w, name string, by atoll.MediumI
 	if e.Medium.ID == by {
 		return nil, nil, fmt.Errorf("the name was taken concurrently: %w", atoll.ErrConflict)
 	}
-	cmps, ops, old, err := c.discard(ctx, w, *e.Medium, note)
+	cmps, ops, old, err := c.discard(ctx, w, refs, *e.Medium, note)
 	t.Then = append(t.Then, ops...)
 	return cmps, &old, err
 }

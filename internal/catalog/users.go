@@ -32,6 +32,8 @@ type User struct {
 	Grants []Grant `json:"grants,omitempty"`
 	// SignOn is set for a user who signs in at the identity provider, which then decides Admin and Viewer.
 	SignOn *SignOn `json:"signOn,omitempty"`
+	// Salt is set if another user has had the name, and goes into whatever is derived from the name.
+	Salt string `json:"salt,omitempty"`
 }
 
 // Root is the user that is always there.
@@ -104,23 +106,6 @@ func decodeUser(kv KeyValue) (User, error) {
 	err := decode(kv, &u)
 	u.Rev = kv.Mod
 	return u, err
-}
-
-// CreateUser records a user. ErrExist, ErrInvalid for a bad name; root, of which
-// there is no record at first, may be created once, too.
-func (c *Catalog) CreateUser(ctx context.Context, u User) (User, error) {
-	if err := CheckUserName(u.Name); err != nil {
-		return User{}, err
-	}
-	if err := c.admit(Root); err != nil && u.Name != Root {
-		return User{}, fmt.Errorf("record user %q: %w", u.Name, err)
-	}
-	if u.Created.IsZero() {
-		u.Created = now()
-	}
-	u.Rev = 0
-	u.Admin = u.Admin || u.Name == Root
-	return c.putUser(ctx, u)
 }
 
 // UpdateUser replaces a user's record that was read at u.Rev. ErrConflict when
@@ -203,7 +188,7 @@ func (c *Catalog) Users(ctx context.Context) ([]User, error) {
 	return out, nil
 }
 
-// RemoveUser removes a user's record. What it owns stays as it is. ErrNotExist;
+// RemoveUser removes a user's record. What it owns stays as it is, and keeps the name from CreateUser. ErrNotExist;
 // ErrInvalid for root.
 func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
 	if name == Root {
@@ -211,6 +196,9 @@ func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
 	}
 	if err := CheckUserName(name); err != nil {
 		return err
+	}
+	if err := c.noteFormerUser(ctx, name); err != nil {
+		return fmt.Errorf("remove user %q: %w", name, err)
 	}
 	found, err := c.deleteLatest(ctx, userKey(name))
 	if err == nil && !found {

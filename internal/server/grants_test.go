@@ -110,7 +110,7 @@ func TestGrantsAreNotInherited(t *testing.T) {
 		for _, user := range []string{"bob", "alice"} {
 			x.grant("hers", "read")
 			ok(root.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: user}))
-			ok(root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: user[:1]}))
+			ok(root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: user[:1], Adopt: true}))
 			x.wantTree("")
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -100,7 +101,8 @@ func TestReservedNames(t *testing.T) {
 			want(t, add("ops"), atoll.ErrInvalid)
 			succeeds(t)(s.control.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: path, Owner: "ops"}))
 		}
-		noError(t, add("ops"))
+		want(t, add("ops"), catalog.ErrNameOwns)
+		succeeds(t)(s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "ops", Adopt: true}))
 	})
 	t.Run("stored earlier", func(t *testing.T) {
 		ok := succeeds(t)

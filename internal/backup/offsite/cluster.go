@@ -104,6 +104,7 @@ type User struct {
 	Quota     int64     `json:"quota,omitempty"`
 	Directory string    `json:"directory,omitempty"`
 	Created   time.Time `json:"created,omitzero"`
+	Salt      string    `json:"salt,omitempty"`
 	// Issuer and Subject are those of a user of single sign-on.
 	Issuer  string `json:"issuer,omitempty"`
 	Subject string `json:"subject,omitempty"`

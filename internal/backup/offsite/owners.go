@@ -16,7 +16,7 @@ func (saved User) Is(here catalog.User) bool {
 	return here.SignOn == nil || here.Created.Equal(saved.Created) || here.Account() == catalog.AccountOf(saved.Issuer, saved.Subject)
 }
 
-// Owners keeps the media of one restore from users of single sign-on who only share their owners' names.
+// Owners keeps the media of one restore from users who only share their owners' names.
 type Owners struct {
 	store *Store
 	cat   *catalog.Catalog
@@ -52,19 +52,23 @@ func (o *Owners) Vet(ctx context.Context, c Copy, renamed bool) (_ Copy, notes [
 	return c, slices.Compact(notes), nil
 }
 
-// isOther reports whether a name in a copy belongs to a user of single sign-on whom nothing shows to be meant.
+// isOther reports whether a name in a copy belongs to a user who is newer than this cluster's copy, or to a user of
+// single sign-on whom nothing shows to be meant.
 // past says that the name may have had another holder since the copy.
 func (o *Owners) isOther(ctx context.Context, c Copy, name string, past bool) (bool, error) {
 	here, err := o.cat.User(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		return false, nil
 	}
-	if err != nil || here.SignOn == nil {
+	if err != nil || name == catalog.Root {
 		return false, err
 	}
 	id := clusterOf(c.Medium)
 	if id == o.cat.State().Cluster.ID.String() {
 		return past && c.Time.Before(here.Created), nil
+	}
+	if here.SignOn == nil {
+		return false, nil
 	}
 	if _, read := o.users[id]; !read {
 		switch description, err := o.store.readCluster(ctx, id); {

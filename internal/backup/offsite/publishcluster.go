@@ -79,6 +79,7 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 		if u.Rev != 0 { // Root has no record until it is changed.
 			c.Users = append(c.Users, User{
 				Name: u.Name, Hash: u.Hash, Strict: u.Strict, Admin: u.Admin, Viewer: u.Viewer, Quota: u.Quota, Directory: u.Directory, Created: u.Created,
+				Salt: u.Salt,
 			})
 		}
 		if u.SignOn != nil { // The provider decides the role again. An older release restores a user who cannot log in.

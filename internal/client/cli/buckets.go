@@ -46,7 +46,9 @@ func (a *App) bucketEnable() *cobra.Command {
 		Short: "Serve an existing file system as a bucket",
 		Long: `Serve an existing file system as a bucket. At its first S3 request it gets an
 index of names in byte order, in the background. From then on, releases without
-S3 cannot open it or its later versions.`,
+S3 cannot open it or its later versions.
+
+The bucket is private, also if it was public when it was last served.`,
 		Args: exactArgs(1, "a file system"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := api.CheckBucketName(args[0]); err != nil {

@@ -33,7 +33,10 @@ func (a *App) userAdd() *cobra.Command {
 		Short: "Add a user",
 		Long: `Add a user. The password is prompted for, or read from the first line of
 standard input. A strict user must authenticate in every call. For other users,
-the password is checked only when their client sends one.`,
+the password is checked only when their client sends one.
+
+A name to which media or directories belong already, such as a removed user's,
+is refused unless --adopt gives them to the new user.`,
 		Example: "  atoll user add alice\n  echo \"$SECRET\" | atoll user add backup --strict",
 		Args:    exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -56,6 +59,7 @@ the password is checked only when their client sends one.`,
 	cmd.Flags().BoolVar(&req.Admin, "admin", false, "grant the same permissions as root")
 	cmd.Flags().BoolVar(&req.Viewer, "viewer", false, "let the user see status, events, metrics and the console, and no data")
 	cmd.Flags().StringVar(&req.Directory, "directory", "", "create this directory for the user, who can then create media only there, and set their rate limits")
+	cmd.Flags().BoolVar(&req.Adopt, "adopt", false, "give the user the media and directories that belong to the name already")
 	cmd.Flags().BoolVar(&none, "no-password", false, "create the user without a password")
 	return cmd
 }
@@ -247,7 +251,7 @@ func (a *App) userRemove() *cobra.Command {
 				}
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "user %s removed\n", args[0])
-					a.Hint(`the user's media stay, and would belong to a new user of that name; "atoll chown" gives them away`)
+					a.Hint(`the user's media stay; "atoll chown" gives them away`)
 				})
 			})
 		},

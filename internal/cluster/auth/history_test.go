@@ -141,9 +141,9 @@ func passwordOf(u *account) string { return fmt.Sprint("secret", u.passwords) }
 
 func (h *history) addUser(u *account) {
 	if u.signsOn {
-		clienttest.Succeeds(h.t)(h.servers[0].Env().Catalog.CreateUser(h.t.Context(), signedOn(catalog.User{Name: u.name}, u)))
+		clienttest.Succeeds(h.t)(h.servers[0].Env().Catalog.AdoptUser(h.t.Context(), signedOn(catalog.User{Name: u.name}, u)))
 	} else {
-		clienttest.Succeeds(h.t)(h.root.Users.CreateUser(h.t.Context(), &atollv1.CreateUserRequest{Name: u.name, Password: passwordOf(u)}))
+		clienttest.Succeeds(h.t)(h.root.Users.CreateUser(h.t.Context(), &atollv1.CreateUserRequest{Name: u.name, Password: passwordOf(u), Adopt: true}))
 	}
 	u.exists, h.certificates[u] = true, clienttest.UserTLS(h.t, h.servers[0], u.name)
 }

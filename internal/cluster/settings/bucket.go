@@ -9,9 +9,14 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// IsBucket reports whether a medium is served over S3.
+// IsBucket reports whether a medium is meant to be served over S3.
 func IsBucket(m catalog.Medium) bool {
 	return m.Kind == catalog.KindFS && m.Props[api.BucketProperty] == api.BucketOn
+}
+
+// IsServed reports whether S3 clients can address a medium: it is a bucket, and live under a name that S3 takes for one.
+func IsServed(m catalog.Medium) bool {
+	return IsBucket(m) && m.State == catalog.MediumLive && !strings.Contains(m.Name, "/") && !strings.Contains(m.Name, api.BucketVersionSeparator)
 }
 
 // IsPublic reports whether a medium is a bucket of which anyone may read or list some part. Lists ask for every

@@ -146,7 +146,7 @@ func TestRestoreOfAnEarlierStateGivesNothingToANamesake(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			runCluster(t, func(t *testing.T, c *cluster) {
 				ctx, ok, cat := t.Context(), succeeds(t), c.server.Env().Catalog
-				owners, names := map[string]string{"of-alice": catalog.Root, "of-app": "app", "of-bob": "bob"}, []string{"of-alice", "of-app", "of-bob"}
+				owners, names := map[string]string{"of-alice": catalog.Root, "of-app": catalog.Root, "of-bob": "bob"}, []string{"of-alice", "of-app", "of-bob"}
 				c.provider.put("bob", "bob", "staff")
 				c.signIn("bob")
 				ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "alice", Password: "word"}))

@@ -19,7 +19,7 @@ type Backend interface {
 	Login(ctx context.Context, name, password string) (User, error)
 	// User finds a user by name; ErrNotExist.
 	User(ctx context.Context, name string) (User, error)
-	// Account returns catalog.User.Account for a name, or "" if no user has it.
+	// Account returns what tells the user of a name from others who have had it, or "".
 	Account(ctx context.Context, name string) (string, error)
 	// Register makes a user; ErrExist.
 	Register(ctx context.Context, name, password string) error

@@ -152,7 +152,7 @@ func TestUsersLapse(t *testing.T) {
 	a, ctx := p.control(), t.Context()
 	update := func(r *atollv1.UpdateUserRequest) { p.must(a.Users.UpdateUser(ctx, r)) }
 	anna, _ := p.user("anna")
-	bert, _ := p.user("bert")
+	bert, former := p.user("bert")
 	stays, _ := p.user("carl")
 	update(&atollv1.UpdateUserRequest{Name: "carl", Admin: new(true)})
 	admin := p.enter(stays, nil)
@@ -162,7 +162,10 @@ func TestUsersLapse(t *testing.T) {
 	update(&atollv1.UpdateUserRequest{Name: "anna", Password: new("another")})
 	p.must(a.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "bert"}))
 	p.refused(mimei.ErrAuth, "Login", his)
-	next, _ := p.user("bert")
+	next, uid := p.user("bert")
+	if uid == former {
+		t.Error("a new user has the uid of a removed one, and so its rights")
+	}
 	update(&atollv1.UpdateUserRequest{Name: "carl", Admin: new(false)})
 	for _, ppt := range []string{hers, his} {
 		p.refused(mimei.ErrAuth, "Login", ppt)

@@ -42,6 +42,8 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 		return accessDenied("A grant covers the objects, and not the bucket itself.")
 	case writes && !q.mayUse(b, true):
 		return accessDenied("The bucket's owner has granted only read access.")
+	case !k.covers(b) && k.Bucket == b.address() && k.BucketOwner == b.Owner:
+		return accessDenied("The access key was made for an earlier bucket of this name.")
 	case !k.covers(b):
 		return accessDenied("The access key is limited to the bucket %s of user %s.", k.Bucket, k.BucketOwner)
 	case writes && k.ReadOnly:
@@ -72,7 +74,7 @@ func (k *Key) limitedToObjects(writes bool) bool { return k.Bucket != "" && (wri
 
 // covers reports whether a bucket is within the key's limit.
 func (k *Key) covers(b Bucket) bool {
-	return k.Bucket == "" || k.Bucket == b.address() && k.BucketOwner == b.Owner
+	return k.Bucket == "" || k.Bucket == b.address() && k.BucketOwner == b.Owner && (k.BucketID == 0 || k.BucketID == b.ID)
 }
 
 // isPublic reports whether the policy lets anyone read subject. It never does for a version, which has

@@ -117,6 +117,8 @@ func (q *request) createBucket() error {
 		if err = q.Backend.Create(q.withOrigin(), q.key, q.bucketName); errors.Is(err, atoll.ErrExist) {
 			b, err = q.findBucket(q.bucketName)
 		} else {
+			rebound := *q.key // Create has given the new bucket to a key whose own was deleted.
+			rebound.BucketID, q.key = 0, &rebound
 			isNew = true
 			b = Bucket{Name: q.bucketName, Owner: cmp.Or(q.key.BucketOwner, q.key.User)}
 		}

@@ -35,6 +35,8 @@ type Key struct {
 	Bucket, Prefix string
 	// BucketOwner must own Bucket. It is set whenever Bucket is.
 	BucketOwner string
+	// BucketID, unless 0, is the only bucket that the key reaches under that name.
+	BucketID atoll.MediumID
 	// Granted, unless nil, reports whether the user may read or write a bucket's objects, as its owner or by a grant.
 	Granted func(b Bucket, write bool) bool
 }

@@ -210,7 +210,7 @@ func (q *request) putPolicy() error {
 }
 
 func (q *request) getPolicy() error {
-	text := q.bucket.Rules.Policy
+	text := policyFor(q.bucket.Name, q.bucket.Rules.Policy)
 	if text == "" {
 		return refuse(404, "NoSuchBucketPolicy", "The bucket has no policy.")
 	}

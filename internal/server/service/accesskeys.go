@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // CreateAccessKey implements api.S3.
@@ -31,11 +32,11 @@ func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKe
 	if err != nil {
 		return nil, err
 	}
-	owner, err := b.bucketOwnerFor(ctx, u, r.Bucket, r.ReadOnly)
+	bucket, err := b.bucketFor(ctx, u, r.Bucket, r.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
-	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, BucketOwner: owner, Prefix: r.Prefix}
+	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, BucketID: bucket.ID, BucketOwner: bucket.Owner, Prefix: r.Prefix}
 	if r.Life != nil {
 		k.Expires = b.cat.Clock().Now().Add(r.Life.AsDuration()).UTC()
 	}
@@ -49,35 +50,38 @@ func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKe
 	if err != nil {
 		return nil, err
 	}
-	return &atollv1.CreateAccessKeyResponse{Key: accessKeyMessage(k), Secret: secret}, nil
+	return &atollv1.CreateAccessKeyResponse{Key: accessKeyMessage(k), Secret: secret, BucketMissing: k.Bucket != "" && k.BucketID == 0}, nil
 }
 
-// bucketOwnerFor returns the owner of the bucket that a new key of u is limited to, if any. A bucket
-// that does not exist yet will have to be u's.
-func (b *Backend) bucketOwnerFor(ctx context.Context, u catalog.User, bucket string, readOnly bool) (string, error) {
+// bucketFor returns the ID and the owner of the bucket that a new key of u is limited to, if any. A bucket
+// that does not exist yet has no ID, and will have to be u's.
+func (b *Backend) bucketFor(ctx context.Context, u catalog.User, bucket string, readOnly bool) (none catalog.Medium, _ error) {
 	if u.Viewer {
-		return "", auth.RefuseViewer(u.Name)
+		return none, auth.RefuseViewer(u.Name)
 	}
 	if bucket == "" {
-		return "", nil
+		return none, nil
 	}
 	name, _, _ := strings.Cut(bucket, api.BucketVersionSeparator)
 	m, err := b.cat.MediumByName(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
-		return u.Name, nil
+		return catalog.Medium{Owner: u.Name}, api.CheckBucketName(name)
 	}
 	if err != nil {
-		return "", err
+		return none, err
 	}
 	who, object := auth.PrincipalOf(u), auth.MediumObject(m)
 	if !who.Can(auth.Read, object) {
 		err := fmt.Errorf("a key of user %q cannot reach %q, which belongs to another user: %w", u.Name, name, atoll.ErrDenied)
-		return "", api.WithHint(err, "create the key for the bucket's owner, or give the user access with \"atoll grant\"")
+		return none, api.WithHint(err, "create the key for the bucket's owner, or give the user access with \"atoll grant\"")
 	}
 	if !readOnly && !who.Can(auth.Write, object) {
-		return "", api.WithHint(fmt.Errorf("a key of user %q cannot write to %q: %w", u.Name, name, auth.ErrReadGrant), "add --read-only")
+		return none, api.WithHint(fmt.Errorf("a key of user %q cannot write to %q: %w", u.Name, name, auth.ErrReadGrant), "add --read-only")
 	}
-	return cmp.Or(m.Owner, catalog.Root), nil
+	if m.Kind != catalog.KindFS {
+		return none, fmt.Errorf("%q is a %s, and so cannot be a bucket: %w", name, naming.KindName(m.Kind), atoll.ErrInvalid)
+	}
+	return catalog.Medium{ID: m.ID, Owner: cmp.Or(m.Owner, catalog.Root)}, nil
 }
 
 // importsKey reports whether a request brings its own key. Only administrators may, since a user could take another's ID.
@@ -102,7 +106,7 @@ func checkKeyLimits(r *atollv1.CreateAccessKeyRequest) error {
 }
 
 func accessKeyMessage(k catalog.AccessKey) *atollv1.AccessKey {
-	m := &atollv1.AccessKey{Id: k.ID, User: k.User, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix, Created: timestamppb.New(k.Created)}
+	m := &atollv1.AccessKey{Id: k.ID, User: k.User, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix, Created: timestamppb.New(k.Created), BucketDeleted: k.BucketDeleted}
 	if !k.Expires.IsZero() {
 		m.Expires = timestamppb.New(k.Expires)
 	}

@@ -142,7 +142,7 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.MoveToTrashRequest:
 		return q.Name, "move {kind} to the trash", ""
 	case *atollv1.RestoreTrashRequest:
-		return response[atollv1.Entry](c).GetPath(), "restore {kind} from the trash" + either(response[atollv1.Entry](c).GetPublic(), ", as a public bucket", ""), ""
+		return response[atollv1.Entry](c).GetPath(), "restore {kind} from the trash", ""
 	case *atollv1.RenameRequest:
 		return q.From, "rename {kind} to", q.To
 	case *atollv1.ResizeVolumeRequest:
@@ -167,9 +167,6 @@ func describeCall(c api.Call) (spec, text, related string) {
 			return q.Path, "change owner of {kind} to " + q.Owner, ""
 		}
 	case *atollv1.SetPropertiesRequest:
-		if q.Properties[api.BucketProperty] != "" && response[atollv1.Entry](c).GetPublic() { // Its old policy applies again.
-			return c.Object, "serve {kind} as a public bucket", ""
-		}
 		if value, is := q.Properties[api.BucketProperty]; is {
 			return c.Object, either(value != "", "serve {kind} as a bucket", "stop serving {kind} as a bucket"), ""
 		}

@@ -197,6 +197,9 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 	resume()
 	resumeTarget()
 	b.logRename(ctx, moved)
+	if settings.IsBucket(moved) { // Its keys work under the new name from then on.
+		outlastS3Caches(ctx)
+	}
 	return b.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
 }
 
@@ -209,6 +212,9 @@ func (b *Backend) renameCurrent(ctx context.Context, rec catalog.Medium, to stri
 		}
 		if err == nil {
 			err = export.RequireDetached(now)
+		}
+		if err == nil {
+			now, err = b.prepareName(ctx, now, to)
 		}
 		if err != nil {
 			return rec, nil, err
@@ -308,15 +314,20 @@ func (b *Backend) update(ctx context.Context, id atoll.MediumID, change func(*ca
 		if err == nil && m.State != catalog.MediumLive {
 			err = fmt.Errorf("medium %v is %s: %w", id, m.State, atoll.ErrNotExist)
 		}
-		owner, props := m.Owner, maps.Clone(m.Props)
+		old := m
+		old.Props = maps.Clone(m.Props)
 		if err == nil {
 			err = change(&m)
 		}
 		if err != nil {
 			return catalog.Medium{}, err
 		}
+		wasPublic := keepPrivate(old, &m)
 		m, err = b.cat.UpdateMedium(ctx, m)
-		if err == nil && (m.Owner != owner || !maps.Equal(m.Props, props)) {
+		if err == nil && wasPublic {
+			b.noteKeptPrivate(ctx, m)
+		}
+		if err == nil && (m.Owner != old.Owner || !maps.Equal(m.Props, old.Props)) {
 			b.logChange(ctx, m)
 		}
 		if !errors.Is(err, atoll.ErrConflict) {

@@ -18,11 +18,14 @@ func (b *Backend) EnsureUser(ctx context.Context, u catalog.User) (catalog.User,
 	if err := b.checkForeignUser(ctx, u); err != nil {
 		return catalog.User{}, err
 	}
-	if have, err = b.cat.CreateUser(ctx, u); errors.Is(err, atoll.ErrExist) {
+	if have, err = b.cat.ImportUser(ctx, u); errors.Is(err, atoll.ErrExist) {
 		return b.cat.User(ctx, u.Name)
 	}
 	if err == nil {
 		b.note(ctx, callEvent(u.Name, "", "create user for a mirror's buckets"))
+	}
+	if errors.Is(err, catalog.ErrNameOwns) { // The promotion goes on, so only this says why the keys do not work.
+		b.note(ctx, callEvent(u.Name, "", "create no user for a mirror's buckets, and activate none of its keys: other media belong to that name"))
 	}
 	return have, err
 }

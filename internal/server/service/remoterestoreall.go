@@ -153,7 +153,7 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) error {
 	u := catalog.User{
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin, Viewer: saved.Viewer,
-		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created,
+		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created, Salt: saved.Salt,
 	}
 	err := r.b.restoreSignOn(&u, saved)
 	err = cmp.Or(err, r.b.checkViewer(u), r.b.checkForeignUser(ctx, u))
@@ -161,7 +161,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		return err
 	}
 	r.users[u.Name] = true
-	if _, err = r.b.cat.CreateUser(ctx, u); err == nil {
+	if _, err = r.b.cat.ImportUser(ctx, u); err == nil {
 		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
 		r.b.note(ctx, callEvent(u.Name, "", "restore user%s", describeRole(u.Admin, u.Viewer)))
 		if u.Admin {
@@ -169,7 +169,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		}
 	}
 	if !errors.Is(err, atoll.ErrExist) {
-		return err
+		return explainOwner(err)
 	}
 	have, err := r.b.cat.User(ctx, u.Name)
 	if err == nil && !saved.Is(have) {

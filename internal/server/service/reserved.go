@@ -145,7 +145,7 @@ func (b *Backend) checkNewUser(ctx context.Context, name string) error {
 		}
 		if owner != "" && owner != name && owner != catalog.Root {
 			return api.WithHint(fmt.Errorf("user %q needs the name %q, which belongs to user %q: %w", name, path, owner, atoll.ErrInvalid),
-				fmt.Sprintf("rename or remove it, or run %q first", "atoll chown "+name+" "+path))
+				fmt.Sprintf("rename or remove it, or run %q and add the user with --adopt", "atoll chown "+name+" "+path))
 		}
 	}
 	return nil

@@ -288,6 +288,9 @@ func (b *Backend) restoreTrashHere(ctx context.Context, old catalog.Medium, r *a
 		return nil, err
 	}
 	to := cmp.Or(r.NewPath, old.Name)
+	if _, err := b.prepareName(ctx, old, to); err != nil {
+		return nil, err
+	}
 	m, err := b.cat.RestoreMedium(ctx, old.ID, to, !r.NoParents)
 	if errors.Is(err, atoll.ErrExist) {
 		err = api.WithHint(fmt.Errorf("restore %q to %q: that name is taken: %w", old.Name, to, atoll.ErrExist), "restore it under another name")

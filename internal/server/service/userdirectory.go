@@ -17,7 +17,7 @@ import (
 
 // makeUserDirectory makes the directory of a new user, if the user is to have one. It comes before
 // the user's record, so a call that was cut short can be repeated.
-func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User) error {
+func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User, adopt bool) error {
 	if u.Directory == "" {
 		return nil
 	}
@@ -35,6 +35,11 @@ func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User) error {
 	}
 	if _, err := b.cat.User(ctx, u.Name); !errors.Is(err, atoll.ErrNotExist) {
 		return err // If the user exists, creating it says so.
+	}
+	if !adopt { // A user who will be refused must leave no directory.
+		if err := b.cat.CheckNewOwner(ctx, u); err != nil {
+			return fmt.Errorf("record user %q: %w", u.Name, err)
+		}
 	}
 	d, err := b.cat.MakeDirectory(ctx, u.Directory, u.Name, true)
 	if err == nil && d.Owner != u.Name {

@@ -53,17 +53,29 @@ func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) 
 	if err := b.checkNewUser(ctx, u.Name); err != nil {
 		return nil, err
 	}
-	if err := b.makeUserDirectory(ctx, u); err != nil {
-		return nil, err
+	create := b.cat.CreateUser
+	if r.Adopt {
+		create = b.cat.AdoptUser
 	}
-	u, err = b.cat.CreateUser(ctx, u)
+	if err := b.makeUserDirectory(ctx, u, r.Adopt); err != nil {
+		return nil, explainOwner(err)
+	}
+	u, err = create(ctx, u)
 	if errors.Is(err, atoll.ErrExist) {
 		return nil, api.WithHint(err, fmt.Sprintf("%q changes its password", "atoll user passwd "+r.Name))
 	}
 	if err != nil {
-		return nil, err
+		return nil, explainOwner(err)
 	}
 	return userMessage(u), nil
+}
+
+// explainOwner adds the remedies to the refusal of a name to which something belongs.
+func explainOwner(err error) error {
+	if errors.Is(err, catalog.ErrNameOwns) {
+		return api.WithHint(err, `choose another name, or give all that belongs to this one away; "atoll user add --adopt" gives it to the new user`)
+	}
+	return err
 }
 
 // checkViewer refuses a viewer who has another role too, or whom older servers would take for a plain user.

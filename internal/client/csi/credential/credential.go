@@ -92,7 +92,8 @@ func (k *Keeper) ensureUser(ctx context.Context, password string) error {
 	}
 	i := slices.IndexFunc(list.Users, func(u *atollv1.User) bool { return u.Name == k.User })
 	if i < 0 {
-		_, err := users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: k.User, Password: password, Strict: true, Directory: k.Directory})
+		// If the user was removed, the driver's volumes still belong to its name.
+		_, err := users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: k.User, Password: password, Strict: true, Directory: k.Directory, Adopt: true})
 		return err
 	}
 	if u := list.Users[i]; u.Admin || u.Directory != k.Directory {

@@ -73,7 +73,7 @@ func keyOf(k catalog.AccessKey, u *catalog.User) (*gateway.Key, error) {
 		return nil, fmt.Errorf("the user of access key %s: %w", k.ID, atoll.ErrNotExist)
 	}
 	return &gateway.Key{
-		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketOwner: k.BucketOwner, Prefix: k.Prefix,
+		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketID: k.BucketID, BucketOwner: k.BucketOwner, Prefix: k.Prefix,
 		Granted: func(b gateway.Bucket, write bool) bool {
 			return who.Can(actionFor(write), auth.Object{Path: b.Name, ID: b.ID, Owner: b.Owner})
 		},
@@ -86,9 +86,7 @@ func (backend) May(key *gateway.Key, owner string) bool {
 }
 
 // isBucket reports whether S3 clients can address a medium.
-func isBucket(m catalog.Medium) bool {
-	return settings.IsBucket(m) && m.State == catalog.MediumLive && !strings.Contains(m.Name, "/") && !strings.Contains(m.Name, api.BucketVersionSeparator)
-}
+func isBucket(m catalog.Medium) bool { return settings.IsServed(m) }
 
 func bucketOf(m catalog.Medium) gateway.Bucket {
 	return gateway.Bucket{Name: m.Name, ID: m.ID, Owner: cmp.Or(m.Owner, catalog.Root), Created: m.Created, Encrypted: m.Key != nil && !m.Plaintext}
@@ -135,7 +133,7 @@ func (b backend) loadBucket(ctx context.Context, name string) (bucket gateway.Bu
 
 // Create implements gateway.Backend.
 func (b backend) Create(ctx context.Context, key *gateway.Key, name string) error {
-	_, err := b.env.Control.CreateVolume(api.WithCaller(ctx, principal(key).Caller()), &atollv1.CreateVolumeRequest{
+	v, err := b.env.Control.CreateVolume(api.WithCaller(ctx, principal(key).Caller()), &atollv1.CreateVolumeRequest{
 		Name: name, Kind: string(catalog.KindFS), Owner: cmp.Or(key.BucketOwner, key.User), Properties: map[string]string{api.BucketProperty: api.BucketOn},
 	})
 	if errors.Is(err, atoll.ErrExist) && name == catalog.HomeOf(cmp.Or(key.BucketOwner, key.User)) {
@@ -143,7 +141,14 @@ func (b backend) Create(ctx context.Context, key *gateway.Key, name string) erro
 			return gateway.ErrNameOfDatabases
 		}
 	}
-	return err
+	if err != nil || key.BucketID == 0 {
+		return err
+	}
+	id, err := atoll.ParseMediumID(v.Id)
+	if err == nil {
+		err = b.env.Catalog.RebindAccessKey(context.WithoutCancel(ctx), key.ID, id)
+	}
+	return cmp.Or(err, retry.Sleep(ctx, atoll.S3RevokeWait)) // Every server then knows the key's new bucket.
 }
 
 // Configure implements gateway.Backend.

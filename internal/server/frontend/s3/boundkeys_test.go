@@ -39,10 +39,12 @@ func (b client) wantNoAccess() {
 	b.want(403, "DELETE", "private", "")
 	b.want(403, "PUT", "copy", "", "X-Amz-Copy-Source", b.bucket+"/private")
 	b.want(403, "GET", "", "")
-	b.want(409, "PUT", "", "")
+	if r, err := b.do("PUT", "", ""); err != nil || r.status != 409 && r.status != 403 { // The latter is for a key that has another bucket.
+		b.t.Errorf("creating the bucket: status %d, %v", r.status, err)
+	}
 	list := b.request("GET", "", "")
 	list.URL.Path = "/"
-	wantEqual(b.t, "the listed bucket", b.expect(200, b.sign(list)).field("Name"), "")
+	wantEqual(b.t, "the bucket being listed", b.expect(200, b.sign(list)).field("Name") == b.bucket, false)
 }
 
 // An administrator's key for Alice's bucket does not reach one that Bob has under the same name.
@@ -65,6 +67,7 @@ func (c *cluster) takenName(t *testing.T, b client) {
 	c.rename(bob, "taken-newer")
 	c.rename(older, b.bucket)
 	used.wantNoAccess()
+	used.in("taken-renamed").wantContent("report", "text")
 }
 
 func (c *cluster) boundKeys(t *testing.T, b client) {

@@ -48,6 +48,7 @@ func testProtocol(t *testing.T) {
 		"expiry": (*cluster).expiry, "quota": (*cluster).quota, "existing": (*cluster).existing, "many-headers": (*cluster).manyHeaders,
 		"taken-name": (*cluster).takenName, "bound-keys": (*cluster).boundKeys, "restored-paths": (*cluster).restoredPaths,
 		"restored-acls": (*cluster).restoredACLs, "public-download": (*cluster).publicDownloadEnds, "users-name": (*cluster).bucketOfUsersName,
+		"renamed": (*cluster).renamed, "no-bucket": (*cluster).keyForNoBucket, "served-again": (*cluster).servedAgain,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
