@@ -29,10 +29,13 @@ type savedKey struct {
 	id, secret, token, status, expiration string
 
 	parent   string // A service account belongs to this user.
+	policy   string // This is the JSON of a service account's own policy.
 	exported bool   // MinIO's export has named that user.
 	verbatim bool   // A server has written the file, so the key is as clients send it.
 	expands  bool   // A shell would replace a part of the ID or the secret.
 	encoded  bool   // The secret is in base64.
+
+	federated bool // A service account's user comes from an identity provider.
 
 	quotedID, quotedSecret bool // The value stood in single quotes, where no shell or Compose replaces a variable.
 }
@@ -129,12 +132,8 @@ func keysInArchive(data []byte) ([]savedKey, error) {
 		if i < 0 {
 			continue
 		}
-		r, err := archive.File[i].Open()
+		part, err := readArchived(archive.File[i])
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		part, err := readKeyFile(r)
-		if err := errors.Join(err, r.Close()); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		text = append(text, part...)
@@ -144,6 +143,15 @@ func keysInArchive(data []byte) ([]savedKey, error) {
 		keys[i].verbatim = true
 	}
 	return keys, err
+}
+
+func readArchived(f *zip.File) ([]byte, error) {
+	r, err := f.Open()
+	if err != nil {
+		return nil, err
+	}
+	text, err := readKeyFile(r)
+	return text, errors.Join(err, r.Close())
 }
 
 func keysInJSON(text string) (keys []savedKey, _ error) {
@@ -178,6 +186,13 @@ func appendJSONKeys(keys []savedKey, name string, value any) []savedKey {
 			k.set(member, text)
 			if member == "parent" || member == "parentUser" {
 				k.parent, k.exported = text, member == "parent"
+			}
+			switch object, is := value[member].(map[string]any); {
+			case is && (member == "sessionPolicy" || member == "policy"):
+				policy, _ := json.Marshal(object) // It has just been decoded.
+				k.policy = string(policy)
+			case is && member == "claims":
+				k.federated = object["ldapUser"] != nil || object["sub"] != nil
 			}
 			keys = appendJSONKeys(keys, member, value[member])
 		}

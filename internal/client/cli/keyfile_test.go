@@ -26,7 +26,7 @@ var keyFiles = []string{
 
 func keyFrom(file, id string) string {
 	req := &atollv1.CreateAccessKeyRequest{ImportId: id}
-	if err := fillFromKeyFile(req, []byte(file)); err != nil {
+	if err := fillFromKeyFile(req, []byte(file), false); err != nil {
 		return err.Error()
 	}
 	return fmt.Sprint(req.ImportId, " ", req.ImportSecret, " expires:", req.Life != nil)

@@ -20,8 +20,8 @@ import (
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
-// importKey is "atoll s3 key create --from". It takes one key at a time, because no file says what a key may do here.
-func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest, file string) error {
+// importKey is "atoll s3 key create --from". It takes one key at a time, because each needs its user and its limits here.
+func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest, file string, ignorePolicy bool) error {
 	if req.User == "" { // The default would be an administrator.
 		return client.Usagef("--from needs the USER whose key it becomes")
 	}
@@ -36,7 +36,7 @@ func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest,
 	}
 	data, err := readKeyFile(in)
 	if err == nil {
-		err = fillFromKeyFile(req, data)
+		err = fillFromKeyFile(req, data, ignorePolicy)
 	}
 	if err != nil {
 		return client.Usagef("%s: %v", name, err)
@@ -52,12 +52,13 @@ func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest,
 		}
 		return a.Show(r, func() {
 			fmt.Fprintf(a.Out, "access key %s of user %s imported, with %s access to %s\n", r.Key.Id, r.Key.User, keyAccess(r.Key), client.Printable(keyScope(r.Key)))
+			a.noteMissingBucket(r)
 		})
 	})
 }
 
 // fillFromKeyFile gives a request the ID, the secret and the remaining life of the key that it names, or of the only one.
-func fillFromKeyFile(req *atollv1.CreateAccessKeyRequest, data []byte) error {
+func fillFromKeyFile(req *atollv1.CreateAccessKeyRequest, data []byte, ignorePolicy bool) error {
 	keys, err := parseKeys(data)
 	if err != nil {
 		return err
@@ -86,7 +87,11 @@ func fillFromKeyFile(req *atollv1.CreateAccessKeyRequest, data []byte) error {
 		req.Life = durationpb.New(time.Until(expires))
 	}
 	req.ImportId, req.ImportSecret = k.id, k.secret
-	return nil
+	if ignorePolicy {
+		return nil
+	}
+	policies, err := k.policies(data)
+	return cmp.Or(err, checkPolicies(policies, req))
 }
 
 func chooseKey(keys []savedKey, id string) (savedKey, error) {

@@ -35,6 +35,7 @@ so mounts and WebDAV see the same files. A client needs an access key.`,
 func (a *App) s3KeyCreate() *cobra.Command {
 	var req atollv1.CreateAccessKeyRequest
 	var expires, from string
+	var ignorePolicy bool
 	cmd := &cobra.Command{
 		Use:   "create [USER]",
 		Short: "Create or import an access key",
@@ -43,8 +44,9 @@ user may do with buckets, unless the flags limit it. The secret is shown only
 now. With -q, only the two variables for S3 clients are printed.
 
 With --from, an administrator imports a key of another S3 server, with its ID,
-secret and expiry but not its policies. The file is MinIO's IAM export, JSON,
-CSV with a header, or settings such as .env, rclone.conf and AWS's credentials.`,
+secret and expiry. The file is MinIO's IAM export, JSON, CSV with a header, or
+settings such as .env, rclone.conf and AWS's credentials. If the file has the
+key's policy, the flags must limit the key to what that allows.`,
 		Example: `  export $(atoll s3 key create -q)
   atoll s3 key create alice --bucket photos --prefix 2026/ --read-only
   atoll s3 key create backup --expires 90d
@@ -62,15 +64,19 @@ CSV with a header, or settings such as .env, rclone.conf and AWS's credentials.`
 				req.Life = durationpb.New(life)
 			}
 			if cmd.Flags().Changed("from") {
-				return a.importKey(cmd, &req, from)
+				return a.importKey(cmd, &req, from, ignorePolicy)
 			}
 			if req.ImportId != "" {
 				return client.Usagef("--id needs --from")
+			}
+			if ignorePolicy {
+				return client.Usagef("--ignore-policy needs --from")
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				return showReply(ctx, a, c.S3.CreateAccessKey, &req, func(r *atollv1.CreateAccessKeyResponse) {
 					fmt.Fprintf(a.Out, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", r.Key.Id, r.Secret)
 					a.Hint("this key of user %s has %s access to %s\nits secret is not shown again", r.Key.User, keyAccess(r.Key), keyScope(r.Key))
+					a.noteMissingBucket(r)
 				})
 			})
 		},
@@ -82,7 +88,14 @@ CSV with a header, or settings such as .env, rclone.conf and AWS's credentials.`
 	f.StringVar(&expires, "expires", "", "expire after this time, such as 12h or 90d (default: never)")
 	f.StringVar(&from, "from", "", "import the key from this file; - is standard input")
 	f.StringVar(&req.ImportId, "id", "", "the key to import, if the file has several")
+	f.BoolVar(&ignorePolicy, "ignore-policy", false, "import the key although it gains rights that its policy does not give")
 	return cmd
+}
+
+func (a *App) noteMissingBucket(r *atollv1.CreateAccessKeyResponse) {
+	if r.BucketMissing {
+		a.Hint("there is no bucket %s yet; the key is for the first that user %s gets under that name", r.Key.Bucket, r.Key.User)
+	}
 }
 
 func keyAccess(k *atollv1.AccessKey) string {
@@ -93,10 +106,14 @@ func keyAccess(k *atollv1.AccessKey) string {
 }
 
 func keyScope(k *atollv1.AccessKey) string {
+	scope := cmp.Or(k.Bucket, "all buckets")
 	if k.Prefix != "" {
-		return k.Bucket + "/" + k.Prefix
+		scope += "/" + k.Prefix
 	}
-	return cmp.Or(k.Bucket, "all buckets")
+	if k.BucketDeleted {
+		scope += " (deleted)"
+	}
+	return scope
 }
 
 func (a *App) s3KeyList() *cobra.Command {
