@@ -20,6 +20,7 @@ import { loginFlags } from './medium/connect.js'
  * @property {string} created
  * @property {boolean} [readOnly]
  * @property {string} [bucket]
+ * @property {boolean} [bucketDeleted]
  * @property {string} [prefix]
  * @property {string} [expires]
  */
@@ -28,7 +29,7 @@ import { loginFlags } from './medium/connect.js'
 const access = key => key.readOnly ? 'read' : 'full'
 
 /** @param {AccessKey} key */
-const scope = ({ bucket, prefix }) => prefix ? `${bucket}/${prefix}` : bucket || 'all buckets'
+const scope = ({ bucket, prefix, bucketDeleted }) => (prefix ? `${bucket}/${prefix}` : bucket || 'all buckets') + (bucketDeleted ? ' (deleted)' : '')
 
 /** @param {AccessKey} key */
 const expired = ({ expires }) => !!expires && Date.parse(expires) <= Date.now()
@@ -65,6 +66,8 @@ export async function createAccessKey(medium) {
     run: async ({ user, prefix, ...values }) => {
       const readOnly = onlyReads || !!values.readOnly
       const bucket = values.bucket.trim(), life = values.life.trim()
+      // The server accepts a bucket that is yet to be created. Here that is more likely a mistyped name.
+      if (bucket) await call('VolumeService/GetVolume', { name: bucket.split('--at--')[0] })
       /** @type {{key: AccessKey, secret: string}} */
       const { key, secret } = await call('S3Service/CreateAccessKey',
         { user, bucket, prefix, readOnly, life: life ? `${(await parseSeconds(life)).toFixed(9)}s` : undefined })

@@ -130,7 +130,7 @@ function toggleRole({ name, admin }) {
 function removeUser({ name }) {
   return ask({
     title: `Remove the user ${name}?`,
-    note: 'The user’s media are not deleted. The grants that the user has given or got end.',
+    note: 'The user’s media are not deleted, and no new user can have the name while they belong to it. The grants that the user has given or got end.',
     button: 'Remove',
     danger: true,
     run: async () => {

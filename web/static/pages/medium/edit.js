@@ -79,7 +79,7 @@ export const toggleBucket = medium => {
     toast(`${name} is ${on ? 'now' : 'no longer'} a bucket.`, atoll(`s3 bucket ${on ? 'enable' : 'disable'}`, [name]))
   }
   if (isBucket(medium)) {
-    return ask({ title: `Stop serving ${name} as a bucket?`, note: 'S3 clients lose access. The files stay.', button: 'Stop serving', danger: true, run: () => set(false) })
+    return ask({ title: `Stop serving ${name} as a bucket?`, note: 'S3 clients lose access. The files stay, and the bucket is private if it is served again.', button: 'Stop serving', danger: true, run: () => set(false) })
   }
   if (!isBucketName(name)) {
     return ask({
@@ -96,9 +96,11 @@ export const toggleBucket = medium => {
 }
 
 /** @type {Dialog} */
-export const rename = ({ name }) => ask({
+export const rename = ({ name, ...medium }) => ask({
   title: `Rename ${name}`,
-  note: 'Clients need the new name when they next connect.',
+  note: isBucket({ name, ...medium })
+    ? 'S3 clients need the new name at once. The bucket keeps its policy and its access keys. In a directory, it is not served.'
+    : 'Clients need the new name when they next connect.',
   button: 'Rename',
   fields: [{ name: 'to', label: 'New name', value: name }],
   run: async ({ to }) => {
