@@ -41,6 +41,7 @@ func startProvider(t *testing.T, issuer string) *provider {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	must(t, err)
 	p := &provider{issuer: issuer, key: private}
+	p.removed.Store("gus", true)
 	metadata := &oidctest.Server{PublicKeys: []oidctest.PublicKey{{PublicKey: public, KeyID: "key", Algorithm: oidc.EdDSA}}, Algorithms: []string{oidc.EdDSA}}
 	metadata.SetIssuer(issuer)
 	mux := http.NewServeMux()
@@ -122,6 +123,7 @@ func (s *stored) fillSignOn(p *provider) *storedSignOn {
 	if r.code != 0 {
 		s.t.Fatal(r.err)
 	}
+	p.removed.Delete("gus")
 	for _, name := range []string{"olga", "vic", "gus"} {
 		s.signIn(name)
 	}

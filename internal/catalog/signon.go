@@ -44,7 +44,7 @@ type Provider struct {
 
 	Recheck   time.Duration `json:"recheck,omitempty"`   // The provider is asked about each account this often.
 	Grace     time.Duration `json:"grace,omitempty"`     // An account works this long without an answer.
-	LoginLife time.Duration `json:"loginLife,omitempty"` // A Login lasts this long.
+	LoginLife time.Duration `json:"loginLife,omitempty"` // A sign-in and its Login last this long.
 
 	AllowNoRefresh bool `json:"allowNoRefresh,omitempty"` // A sign-in needs no refresh token.
 }
@@ -92,6 +92,10 @@ type SignOnCheck struct {
 	Settings     time.Time `json:"settings,omitzero"` // This was Provider.Set when the user was last asked about.
 	Failure      string    `json:"failure,omitempty"` // It says why the last question got no clear answer.
 	Rev          int64     `json:"-"`
+
+	// Release 0.5.0 drops these two fields.
+	SignedIn      time.Time `json:"signedIn,omitzero"`
+	UserInfoClaim string    `json:"userInfoClaim,omitempty"` // The UserInfo endpoint has had the groups in this claim since then.
 }
 
 // SetProvider replaces the provider and its client secret. A provider without an issuer removes both.

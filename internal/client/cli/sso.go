@@ -59,7 +59,7 @@ restores a default.`,
 	var recheck, grace, loginLife time.Duration
 	client.DurationVar(f, &recheck, "recheck", 0, "how often the provider is asked about each user (default 5m)")
 	client.DurationVar(f, &grace, "grace", 0, "how long a user works without the provider's answer (default 24h)")
-	client.DurationVar(f, &loginLife, "login-life", 0, `how long a password from "atoll login" lasts (default 30d)`)
+	client.DurationVar(f, &loginLife, "login-life", 0, `how long a sign-in and its password last (default 30d)`)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 			old, err := c.SignOn.GetIdentityProvider(ctx, &atollv1.GetIdentityProviderRequest{})

@@ -49,10 +49,12 @@ func suspend(u *catalog.User, why string) (event string) {
 	return "suspended, because " + why
 }
 
-// reject is suspend for the provider's refusal of the person, which also ends the user's logins for good.
-func reject(u *catalog.User, why string) (event string) {
-	u.SignOn.Logins = nil
-	return suspend(u, why)
+// reject is suspend for a refusal that has lasted to the end of the grace period. It also ends the user's logins for good.
+func reject(u *catalog.User) (event string) {
+	if len(u.SignOn.Logins) > 0 {
+		u.SignOn.Logins, event = nil, "its passwords are deleted, because the identity provider has refused it until the end of the grace period"
+	}
+	return cmp.Or(suspend(u, signInEnded), event)
 }
 
 // assign gives a user the role that the provider has just confirmed. Its result is as that of suspend.
@@ -110,8 +112,12 @@ func (s *Service) admit(ctx context.Context, p *catalog.Provider, who person, re
 			return api.WithHint(fmt.Errorf("%s, without which the cluster cannot ask about the user again: %w", noRefreshToken, atoll.ErrDenied),
 				`allow offline access; or an administrator runs "atoll sso set --allow-no-refresh"`)
 		}
+		if u.SignOn.Suspended == signInEnded { // Only the refused token itself could show that the refusal was a mistake.
+			u.SignOn.Logins = nil
+		}
 		result.User, event = u.Name, assign(&u, who.role, s.graceOver(p, check))
 		check.Asked, check.Settings, check.Failure = now, p.Set, ""
+		check.SignedIn, check.UserInfoClaim = now, who.userInfoClaim
 		if who.role != noRole {
 			check.Confirmed = now
 		}

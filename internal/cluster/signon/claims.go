@@ -36,6 +36,7 @@ type person struct {
 	subject, name string
 	role          role
 	groups        []string
+	userInfoClaim string // It is empty unless the groups come from the UserInfo endpoint.
 }
 
 // claims are those of an ID token or of the UserInfo endpoint.

@@ -105,6 +105,8 @@ func (c *client) config(origin string) *oauth2.Config {
 // authorizationURL returns where a flow's browser must go.
 func (c *client) authorizationURL(f flow) string {
 	options := []oauth2.AuthCodeOption{oidc.Nonce(f.nonce), oauth2.S256ChallengeOption(f.verifier)}
+	// Some providers repeat the groups of their own session for as long as that lasts.
+	options = append(options, oauth2.SetAuthURLParam("max_age", fmt.Sprint(int64(c.settings.LoginLife/time.Second))))
 	if slices.Contains(c.settings.Scopes, oidc.ScopeOfflineAccess) { // OpenID Connect Core 11 lets a provider ignore the scope otherwise.
 		options = append(options, oauth2.SetAuthURLParam("prompt", "consent"))
 	}
@@ -154,16 +156,16 @@ func (c *client) redeem(ctx context.Context, f flow, code string) (who person, r
 	if id.Nonce != f.nonce {
 		return person{}, "", badToken("it belongs to another sign-in")
 	}
-	if found, err = c.complete(ctx, token, id.Subject, found, c.settings.NameClaim, c.settings.GroupsClaim); err != nil {
+	if who, err = c.describe(ctx, token, id.Subject, found, false, c.settings.NameClaim, c.settings.GroupsClaim); err != nil {
 		return person{}, "", err
 	}
-	return found.person(c.settings, id.Subject), token.RefreshToken, nil
+	return who, token.RefreshToken, nil
 }
 
 // refresh asks the provider about a subject again. It returns the refresh token for the next time even with an error,
 // because the provider may have replaced it.
-func (c *client) refresh(ctx context.Context, subject, refreshToken string) (who person, next string, err error) {
-	ctx = oidc.ClientContext(ctx, c.http)
+func (c *client) refresh(ctx context.Context, subject string, last catalog.SignOnCheck) (who person, next string, err error) {
+	ctx, refreshToken := oidc.ClientContext(ctx, c.http), last.RefreshToken
 	token, err := c.config("").TokenSource(ctx, &oauth2.Token{RefreshToken: refreshToken}).Token()
 	if err != nil {
 		return person{}, refreshToken, c.tokenError(err, refreshToken)
@@ -181,10 +183,8 @@ func (c *client) refresh(ctx context.Context, subject, refreshToken string) (who
 			return person{}, next, badToken("it is about another person")
 		}
 	}
-	if found, err = c.complete(ctx, token, subject, found, c.settings.GroupsClaim); err != nil {
-		return person{}, next, err
-	}
-	return found.person(c.settings, subject), next, nil
+	who, err = c.describe(ctx, token, subject, found, last.UserInfoClaim == c.settings.GroupsClaim, c.settings.GroupsClaim)
+	return who, next, err
 }
 
 func badToken(format string, args ...any) error {
@@ -219,23 +219,37 @@ func (c *client) verify(ctx context.Context, raw string, timed bool) (*oidc.IDTo
 	return id, found, nil
 }
 
-// complete adds the claims of the UserInfo endpoint to those of an ID token, if that lacks a needed one.
-// found is nil if there was no ID token.
-func (c *client) complete(ctx context.Context, token *oauth2.Token, subject string, found claims, needed ...string) (claims, error) {
-	lacks := slices.ContainsFunc(needed, func(name string) bool { return found.lookup(name) == nil })
-	if !lacks || found != nil && c.provider.UserInfoEndpoint() == "" {
-		return found, nil
+// describe combines the claims of an ID token, which are nil if there was none, with those of the UserInfo endpoint.
+// The groups of UserInfo count if it has any, because some providers copy those of the sign-in into every later token.
+// With hadGroups they count even if they are absent, which is how some providers say that none are left.
+// UserInfo may fail if it is not known to have the groups, and the token has all needed claims.
+func (c *client) describe(ctx context.Context, token *oauth2.Token, subject string, found claims, hadGroups bool, needed ...string) (person, error) {
+	if found != nil && c.provider.UserInfoEndpoint() == "" {
+		return found.person(c.settings, subject), nil
 	}
+	info, err := c.userInfo(ctx, token, subject)
+	if err != nil && (hadGroups || slices.ContainsFunc(needed, func(name string) bool { return found.lookup(name) == nil })) {
+		return person{}, noAnswer(err)
+	}
+	who := found.over(info).person(c.settings, subject)
+	if hadGroups || info.trusted(c.settings.GroupsClaim) != nil {
+		current := info.person(c.settings, subject)
+		who.groups, who.role, who.userInfoClaim = current.groups, current.role, c.settings.GroupsClaim
+	}
+	return who, nil
+}
+
+func (c *client) userInfo(ctx context.Context, token *oauth2.Token, subject string) (claims, error) {
 	info, err := c.provider.UserInfo(ctx, oauth2.StaticTokenSource(token))
-	more := claims{}
-	if err == nil && info.Subject != subject { // OpenID Connect Core 5.3.2 forbids using such an answer.
-		err = errors.New("its UserInfo is about another person")
-	}
-	if err == nil {
-		err = info.Claims(&more)
-	}
 	if err != nil {
-		return nil, noAnswer(err)
+		return nil, err
 	}
-	return found.over(more), nil
+	if info.Subject != subject { // OpenID Connect Core 5.3.2 forbids using such an answer.
+		return nil, errors.New("its UserInfo is about another person")
+	}
+	var found claims
+	if err := info.Claims(&found); err != nil {
+		return nil, err
+	}
+	return found, nil
 }

@@ -144,7 +144,7 @@ func (m *mockProvider) authorize(t *testing.T, flow api.SignInFlow, subject stri
 	t.Helper()
 	q, code := queryOf(t, flow.URL), rand.Text()
 	if !strings.HasPrefix(flow.URL, m.issuer+"auth?") || q.Get("client_id") != clientID || q.Get("response_type") != "code" ||
-		q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("scope") != "openid profile email offline_access" || q.Get("prompt") != "consent" {
+		q.Get("code_challenge_method") != "S256" || q.Get("nonce") == "" || q.Get("max_age") == "" || q.Get("scope") != "openid profile email offline_access" || q.Get("prompt") != "consent" {
 		t.Fatalf("authorization request %s", flow.URL)
 	}
 	q.Set("sub", subject)

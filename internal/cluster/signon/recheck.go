@@ -26,6 +26,7 @@ const (
 	otherClient    = "the cluster has another client ID than at the user's last sign-in"
 	signInEnded    = "the identity provider has ended the sign-in"
 	graceEnded     = "the identity provider has not confirmed the user within the grace period"
+	signInTooOld   = "the user has not signed in for the login life"
 	noRefreshToken = "the identity provider has issued no refresh token"
 )
 
@@ -84,6 +85,12 @@ func (s *Service) graceOver(p *catalog.Provider, check catalog.SignOnCheck) bool
 	return s.cat.Clock().Read().Passed(check.Confirmed, check.Confirmed.Add(p.Grace))
 }
 
+// mustSignIn reports whether a user's last sign-in is older than the login life. Some providers learn of a change of
+// groups only at a sign-in, and would otherwise confirm the user for ever.
+func (s *Service) mustSignIn(p *catalog.Provider, check catalog.SignOnCheck) bool {
+	return !check.SignedIn.IsZero() && s.cat.Clock().Read().Passed(check.SignedIn, check.SignedIn.Add(p.LoginLife))
+}
+
 // withUnsaved returns a user's stored check, with the refresh token that should have replaced its own, if there is one.
 func (s *Service) withUnsaved(name string, stored catalog.SignOnCheck) catalog.SignOnCheck {
 	value, _ := s.unsaved.Load(name)
@@ -95,13 +102,15 @@ func (s *Service) withUnsaved(name string, stored catalog.SignOnCheck) catalog.S
 	return stored
 }
 
-// foreign returns why an account's refresh token must not be sent with the present settings, or "".
-func (a account) foreign(p *catalog.Provider) string {
+// barred returns why the provider must not be asked about an account with the present settings, or "".
+func (s *Service) barred(p *catalog.Provider, a account) string {
 	switch {
 	case a.user.SignOn.Issuer != p.Issuer:
 		return noProvider
 	case a.check.RefreshToken != "" && a.check.ClientID != p.ClientID: // A refusal would cost the user's passwords.
 		return otherClient
+	case s.mustSignIn(p, a.check):
+		return signInTooOld
 	}
 	return ""
 }
@@ -109,7 +118,7 @@ func (a account) foreign(p *catalog.Provider) string {
 // due reports whether a round has anything to do for an account.
 func (s *Service) due(p *catalog.Provider, a account) bool {
 	switch since := s.now().Sub(a.check.Asked); {
-	case a.foreign(p) != "":
+	case s.barred(p, a) != "":
 		return !a.user.Suspended()
 	case a.user.Suspended() && a.check.RefreshToken == "":
 		return false
@@ -148,8 +157,9 @@ func (s *Service) round(ctx context.Context, p *catalog.Provider, leads func() b
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(a account) bool { return a.foreign(p) != "" || a.check.RefreshToken == "" })
-	if len(all) > 0 && !slices.ContainsFunc(all, func(a account) bool { return a.check.Failure == "" }) {
+	all = slices.DeleteFunc(all, func(a account) bool { return s.barred(p, a) != "" || a.check.RefreshToken == "" })
+	onePersonLeft := len(all) == 1 && all[0].user.SignOn.Suspended == signInEnded // The refusal of several may be an outage.
+	if len(all) > 0 && !onePersonLeft && !slices.ContainsFunc(all, func(a account) bool { return a.check.Failure == "" }) {
 		return errors.New(all[0].check.Failure)
 	}
 	return nil
@@ -157,7 +167,7 @@ func (s *Service) round(ctx context.Context, p *catalog.Provider, leads func() b
 
 // recheck asks about one account, and updates it in the catalog and in place.
 func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func() (*client, error), a *account) error {
-	if why := a.foreign(p); why != "" {
+	if why := s.barred(p, *a); why != "" {
 		return s.save(ctx, a, func(u *catalog.User) string { return suspend(u, why) })
 	}
 	a.check.Asked, a.check.Settings = s.now(), p.Set
@@ -170,22 +180,28 @@ func (s *Service) recheck(ctx context.Context, p *catalog.Provider, connect func
 			if err := s.cat.SaveSignOn(ctx, a.user, false, &a.check); err != nil {
 				return unlessConflict(err)
 			}
-			who, a.check.RefreshToken, err = c.refresh(ctx, a.user.SignOn.Subject, a.check.RefreshToken)
+			who, a.check.RefreshToken, err = c.refresh(ctx, a.user.SignOn.Subject, a.check)
 		}
 	}
 	now, graceOver := s.now(), s.graceOver(p, a.check)
 	if a.check.Confirmed.After(now) { // A clock that was ahead must not prolong the grace period.
 		a.check.Confirmed = now
 	}
+	if a.check.SignedIn.IsZero() || a.check.SignedIn.After(now) { // Release 0.5.0 does not record it.
+		a.check.SignedIn = now
+	}
 	switch {
 	case err == nil:
-		if a.check.Failure = ""; who.role != noRole {
+		if a.check.Failure, a.check.UserInfoClaim = "", who.userInfoClaim; who.role != noRole {
 			a.check.Confirmed = now
 		}
 		return s.save(ctx, a, func(u *catalog.User) string { return assign(u, who.role, graceOver) })
+	case errors.Is(err, errGrantRefused) && !graceOver: // Keycloak also refuses while it cannot reach its directory.
+		a.check.Failure = withoutKind(err)
+		return s.save(ctx, a, func(u *catalog.User) string { return suspend(u, signInEnded) })
 	case errors.Is(err, errGrantRefused):
 		a.check.RefreshToken, a.check.Failure = "", ""
-		return s.save(ctx, a, func(u *catalog.User) string { return reject(u, signInEnded) })
+		return s.save(ctx, a, func(u *catalog.User) string { return reject(u) })
 	}
 	a.check.Failure = withoutKind(err)
 	return s.save(ctx, a, func(u *catalog.User) string {
