@@ -79,6 +79,8 @@ type MirrorOwner struct {
 	Name      string `json:"name"`
 	Strict    bool   `json:"strict,omitempty"`
 	Directory string `json:"directory,omitempty"`
+	// Account is User.Account in the other cluster. Release 0.5.0 drops it.
+	Account string `json:"account,omitempty"`
 }
 
 // MirrorSnapshot is a version of each medium of a mirror, all of one moment.

@@ -97,7 +97,8 @@ func bucketOf(buckets []offeredBucket, user, limit, limitOwner string) (offeredB
 }
 
 // keysFor returns the keys of buckets. An administrator's key for one bucket becomes a key of its
-// owner, with the same reach, because the follower makes nobody an administrator.
+// owner, with the same reach, because the follower makes nobody an administrator. That of an administrator of single
+// sign-on is left out, because it would no longer end with the person's account.
 func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
 	keys, err := g.cat.AccessKeys(ctx)
 	if err != nil {
@@ -116,7 +117,7 @@ func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried
 			}
 			users[k.User] = u
 		}
-		if !k.Usable(u) || u.Suspended() || u.Name != b.Owner.Name && !u.Admin {
+		if !k.Usable(u) || u.Suspended() || u.Name != b.Owner.Name && (!u.Admin || u.SignOn != nil) {
 			continue
 		}
 		c, err := k.Carried(g.media.MediumOptions().Keys)
@@ -174,7 +175,7 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 		if err == nil && rec.Name == b.Name {
 			sameName = append(sameName, b)
 		}
-		if err == nil && !slices.Contains(owners, b.Owner) {
+		if b.Owner.Account = b.Account; err == nil && !slices.Contains(owners, b.Owner) {
 			owners = append(owners, b.Owner)
 		}
 	}
@@ -279,7 +280,7 @@ func (g *Manager) followKeys(ctx context.Context, m catalog.Mirror, offered []ca
 func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 	users := map[string]catalog.User{}
 	for _, o := range m.Owners {
-		u, err := g.opts.Control.EnsureUser(ctx, catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory})
+		u, err := g.ensureOwner(ctx, o)
 		if err == nil {
 			users[o.Name] = u
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // accountOf returns catalog.User.Account for a name, or "" if no user has it.
@@ -30,4 +31,25 @@ func (g *Manager) checkOwner(ctx context.Context, medium, owner, account string)
 			"give the medium another owner at the source, or remove that user here")
 	}
 	return g.opts.Control.CheckReserved(ctx, medium, owner)
+}
+
+// ensureOwner returns the user who gets an owner's keys at a promotion, and creates a missing one. The keys of a user of
+// single sign-on go only to the same account, so that they work only while the provider confirms the person.
+func (g *Manager) ensureOwner(ctx context.Context, o catalog.MirrorOwner) (catalog.User, error) {
+	u := catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory}
+	if o.Account != "" {
+		var err error
+		if u.SignOn, err = catalog.ParseAccount(o.Account); err != nil {
+			return u, err
+		}
+		if err := g.cat.State().RequireLevel(catalog.LevelSignOn, "single sign-on", atoll.ErrUnsupported); err != nil {
+			return u, err
+		}
+		u.Strict, u.SignOn.Suspended = true, "the user has not signed in since the promotion"
+	}
+	u, err := g.opts.Control.EnsureUser(ctx, u)
+	if err == nil && o.Account != "" && u.Account() != o.Account {
+		err = fmt.Errorf("user %q is not the account of single sign-on that has this name in the other cluster: %w", o.Name, atoll.ErrDenied)
+	}
+	return u, err
 }
