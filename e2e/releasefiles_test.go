@@ -146,6 +146,7 @@ func restoreInNewCluster(t *testing.T, dir string, index archiveIndex) {
 		remote := index.Remotes[name]
 		s.atoll(append([]string{"remote", "add", name, serverDir + "remotes/" + name, "--existing"}, remote.Flags...)...)
 		s.atoll("remote", "restore", name, "--all")
+		s.atoll("cluster", "resume", "--yes")
 		s.mediaContents = remote.Newest
 		s.verifyContents("restored from the remote " + name)
 		if remote.Locks {

@@ -111,6 +111,7 @@ func TestRemoteDrill(t *testing.T) {
 	fresh.start()
 	fresh.atoll(append(add, "--read-only")...)
 	fresh.atoll("remote", "restore", "vault", "--all", "--live")
+	fresh.atoll("cluster", "resume", "--yes")
 	apps.verify(fresh)
 	if got := drillContents(fresh, ""); !slices.Equal(got, newest) {
 		t.Errorf("restored\n%q, want\n%q", got, newest)

@@ -60,6 +60,7 @@ func TestRemoteDrillPostgres(t *testing.T) {
 	fresh.atoll(add...)
 	copies := fresh.copies("vault")
 	fresh.mentions("3 users, 3 directories and 1 rule", "remote", "restore", "vault", "--all")
+	fresh.atoll("cluster", "resume", "--yes")
 
 	pg.attach(fresh)
 	pg.start()

@@ -230,6 +230,7 @@ func signOnRestores(b *browser, g *glewlwyd, olga terminal, fresh *server) {
 	if r := fresh.try("remote", "restore", "vault", "--all"); r.code != 0 || !strings.Contains(r.out+r.err, "the identity provider") {
 		t.Errorf("restore: %+v", r)
 	}
+	fresh.atoll("cluster", "resume", "--yes")
 	isAdmin := func() bool {
 		return slices.ContainsFunc(fresh.accounts(), func(a accountJSON) bool { return a.Name == "olga" && a.Admin })
 	}
@@ -253,6 +254,10 @@ func signOnRestores(b *browser, g *glewlwyd, olga terminal, fresh *server) {
 	s.atoll("cluster", "restore", meta, "--data", s.data)
 	s.start()
 	s.doctorSays("the client secret is missing")
+	if r := olga.try("ls"); !strings.Contains(r.err, "access is paused") {
+		t.Errorf("before the review: %+v", r)
+	}
+	eventually(t, "access is resumed", func() bool { return s.try("cluster", "resume", "--yes").code == 0 })
 	olga.atoll("ls")
 	if r := command(t, s.env, ssoSecret, s.program, "sso", "set", "--new-secret", "--server", s.socket()); r.code != 0 {
 		t.Fatal(r.err)

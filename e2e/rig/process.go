@@ -50,6 +50,9 @@ func Launch(ctx context.Context, cmd *exec.Cmd, notify string) (*Process, error)
 // Pid returns the ID of the process.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
+// Command returns the command that the process was started with.
+func (p *Process) Command() *exec.Cmd { return p.cmd }
+
 // Signal sends a signal to the process, if it still runs.
 func (p *Process) Signal(sig syscall.Signal) { _ = p.cmd.Process.Signal(sig) }
 

@@ -247,6 +247,7 @@ func Load(ctx context.Context, kv KV, b *Backup) error {
 	}
 	last := []Op{
 		{Key: keyRestored, Value: encode("", Restored{Taken: b.Taken, Rev: b.Rev, Generation: generation, At: now()})},
+		{Key: keyAccessPause, Value: encode("", AccessPause{Taken: b.Taken})},
 		// The clock orders two restores of the same backup.
 		{Key: keyGeneration, Value: encode("", max(generation+1, now().UnixMilli()))},
 	}
@@ -264,6 +265,9 @@ func Load(ctx context.Context, kv KV, b *Backup) error {
 		op := Op{Key: root + k.Key, Value: k.Value}
 		if op.Key == keyCluster {
 			last = append(last, op)
+			continue
+		}
+		if strings.HasPrefix(op.Key, secretPrefix) { // It may have been replaced since, and a new one is drawn when needed.
 			continue
 		}
 		if op.Key == keyAuthorities { // the key of the next one may be lost

@@ -84,17 +84,22 @@ func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts
 		}
 	}
 	records := map[Basis]Facts{{}: {}}
-	for keys := range slices.Chunk(slices.Sorted(maps.Keys(wanted)), maxTxnOps) {
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(wanted)), maxTxnOps-1) {
 		limited, done := bound(ctx) // One deadline for all would limit the number of records.
-		got, err := c.read(limited, keys...)
+		got, err := c.read(limited, append(keys, keyAccessPause)...)
 		done()
 		if err != nil {
 			return records, err
 		}
-		for i, stored := range got {
-			if f, err := c.decodePart(wanted[keys[i]], stored); err == nil {
-				records[wanted[keys[i]]] = f
+		for i, key := range keys {
+			f, err := c.decodePart(wanted[key], got[i])
+			if err != nil {
+				continue
 			}
+			if f.User != nil {
+				f.User.Paused = got[len(keys)].Mod != 0
+			}
+			records[wanted[key]] = f
 		}
 	}
 	return records, nil

@@ -72,7 +72,7 @@ func TestSlowCatalogYieldsTheFactsThatItHasRead(t *testing.T) {
 		last := Basis{User: "zoe"}
 		c, _ := openWithUser(t, func(store KV) KV { return slowReadsKV{store, last.key()} })
 		bases := []Basis{last}
-		for i := range 60 * maxTxnOps {
+		for i := range 60 * (maxTxnOps - 1) { // Each read also has the key of the AccessPause.
 			bases = append(bases, Basis{User: fmt.Sprint("u", i)})
 		}
 		if facts, err := c.ReadFacts(t.Context(), bases); err == nil || len(facts) != len(bases)-1 {

@@ -26,6 +26,10 @@ type Certificate struct {
 	// drop both when they note their certificate, which they do at each start.
 	Release string `json:"release,omitempty"`
 	Level   int    `json:"level,omitempty"`
+	// OnlyController says that the server's settings give it no other role. Retiring says that it is to be revoked once it
+	// has none left. Release 0.5.0 drops both at the server's start.
+	OnlyController bool `json:"onlyController,omitempty"`
+	Retiring       bool `json:"retiring,omitempty"`
 	// Revoked: what was issued until then is void. A server gets no new one; a user may.
 	Revoked time.Time `json:"revoked,omitzero"`
 
@@ -67,7 +71,7 @@ func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time
 		}
 		if n.By != "" {
 			have.By, have.Knows, have.TokenHash = n.By, n.Knows, n.TokenHash
-			have.Release, have.Level = n.Release, n.Level
+			have.Release, have.Level, have.OnlyController = n.Release, n.Level, n.OnlyController
 		}
 		if at = n.Issued; !at.After(have.Revoked) {
 			at = have.Revoked.Add(time.Second)

@@ -40,6 +40,7 @@ import (
 //	/atoll/1/state/remote/mirror/<name> Mirror
 //	/atoll/1/state/restored             Restored: not compared with the nodes yet
 //	/atoll/1/state/recovery             Recovery: deletion is paused after a restore
+//	/atoll/1/state/access-pause         AccessPause: no user or key is accepted after a restore
 //	/atoll/1/state/full               * Fullness: who may add nothing to the catalog
 //	/atoll/1/state/clock                clock.Record: the cluster's last time, and its jumps
 //	/atoll/1/defragment               * null: an etcd member is being defragmented

@@ -44,12 +44,16 @@ func (c *Catalog) tryMarkReverted(ctx context.Context, id atoll.NodeID, generati
 	}
 	ctx, done := bound(ctx)
 	defer done()
+	if err := c.dropShortLived(ctx); err != nil {
+		return false, err
+	}
 	w := c.mark()
 	marker := Restored{Taken: v.lastKnownTime(id), Rev: lastRecord, Generation: v.Generation, At: now(), Reverted: true}
 	t := Txn{
 		If: []Cmp{{Key: keyRestored}, {Key: keyGeneration, Rev: stored.kvs[keyGeneration].Mod}},
 		Then: []Op{
 			{Key: keyRestored, Value: encode(w, marker)},
+			{Key: keyAccessPause, Value: encode(w, AccessPause{Taken: marker.Taken})},
 			{Key: keyGeneration, Value: encode(w, max(generation+1, now().UnixMilli()))},
 		},
 		Read: []string{keyGeneration},

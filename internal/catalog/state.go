@@ -32,6 +32,7 @@ type State struct {
 	Encryption   Encryption           // zero until it is turned on
 	Restored     *Restored            // the metadata come from a backup; nil once they were compared with the nodes
 	Recovery     *Recovery            // It is nil unless a reconciliation awaits the operator's review.
+	AccessPause  *AccessPause         // It is nil unless restored users and keys await that review.
 	Generation   int64                // Each restore raises it.
 	Fullness     Fullness             // who may add nothing to the catalog
 	Maintenance  Maintenance          // These hosts are in maintenance.
@@ -295,6 +296,9 @@ func (v *view) set(r *raw, kv KeyValue) error {
 	case key == keyRecovery:
 		v.Recovery = new(Recovery)
 		return decode(kv, v.Recovery)
+	case key == keyAccessPause:
+		v.AccessPause = new(AccessPause)
+		return decode(kv, v.AccessPause)
 	case key == keyMaintenance:
 		v.Maintenance = nil // Earlier states share the old map.
 		return decode(kv, &v.Maintenance)
@@ -381,6 +385,8 @@ func (v *view) unset(r *raw, key string) {
 		v.Restored = nil
 	case key == keyRecovery:
 		v.Recovery = nil
+	case key == keyAccessPause:
+		v.AccessPause = nil
 	case key == keyFull:
 		v.Fullness = Fullness{}
 	case strings.HasPrefix(key, nodePrefix):

@@ -32,6 +32,8 @@ type User struct {
 	Grants []Grant `json:"grants,omitempty"`
 	// SignOn is set for a user who signs in at the identity provider, which then decides Admin and Viewer.
 	SignOn *SignOn `json:"signOn,omitempty"`
+	// Paused says that there was an AccessPause when the record was read.
+	Paused bool `json:"-"`
 	// Salt is set if another user has had the name, and goes into whatever is derived from the name.
 	Salt string `json:"salt,omitempty"`
 }
@@ -142,13 +144,15 @@ func (c *Catalog) User(ctx context.Context, name string) (User, error) {
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	got, err := c.read(ctx, userKey(name))
+	got, err := c.read(ctx, userKey(name), keyAccessPause)
 	switch {
 	case err != nil:
 	case got[0].Mod != 0:
-		return decodeUser(got[0])
+		u, err := decodeUser(got[0])
+		u.Paused = got[1].Mod != 0
+		return u, err
 	case name == Root:
-		return User{Name: Root, Admin: true, Created: c.State().Cluster.Created}, nil
+		return User{Name: Root, Admin: true, Created: c.State().Cluster.Created, Paused: got[1].Mod != 0}, nil
 	default:
 		err = atoll.ErrNotExist
 	}
@@ -184,6 +188,13 @@ func (c *Catalog) Users(ctx context.Context) ([]User, error) {
 	}
 	if !seen {
 		out = append(out, User{Name: Root, Admin: true, Created: c.State().Cluster.Created})
+	}
+	paused, err := c.AccessPaused(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list users: %w", err)
+	}
+	for i := range out {
+		out[i].Paused = paused
 	}
 	return out, nil
 }

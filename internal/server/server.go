@@ -197,6 +197,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	s.wg.Go(func() { s.watchSession(bg) })
 	if !o.offline {
 		s.wg.Go(func() { s.membership.HeedRevoked(bg) })
+		s.wg.Go(func() { s.membership.RetireServers(bg) })
 	}
 	if !o.Demo && !o.offline {
 		s.wg.Go(func() { s.membership.KeepIdentity(bg) })

@@ -65,7 +65,8 @@ name, API address or ID.`,
 		Short: "Remove the controller role from a server, up or down",
 		Long: `Remove the controller role from a server, whether it is up or down. Its storage
 nodes and volumes are not affected. A server that is down learns of the change
-when it starts again.`,
+when it starts again. One that has no other role, or whose nodes are all
+removed, retires: its token ends, and its certificate once it has stopped.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll controller remove host1",
 		RunE: func(cmd *cobra.Command, args []string) error {

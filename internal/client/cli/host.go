@@ -93,7 +93,10 @@ func (a *App) hostDrain() *cobra.Command {
 		Short: "Move all data off a host",
 		Long: `Drain all nodes of a host together, so that their data moves to other hosts.
 Client I/O continues. It is refused if the other nodes are too few or lack free
-space. HOST is a name that "atoll status" shows.`,
+space. HOST is a name that "atoll status" shows.
+
+With --remove the host retires. Once its server has no node and is no
+controller, its token ends, and when it stops its certificate is revoked.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll host drain host3 --remove --wait",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -109,14 +112,14 @@ space. HOST is a name that "atoll status" shows.`,
 		},
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the host is drained")
-	cmd.Flags().BoolVar(&remove, "remove", false, "remove each node once it is drained")
+	cmd.Flags().BoolVar(&remove, "remove", false, "remove each node once it is drained, and retire the host")
 	return cmd
 }
 
 func (a *App) hostUndrain() *cobra.Command {
 	return &cobra.Command{
 		Use:   "undrain HOST",
-		Short: "Cancel the drain of all nodes of a host",
+		Short: "Cancel the drain and the retirement of a host",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nodes, err := a.drainHost(cmd, &atollv1.DrainHostRequest{Host: args[0], Cancel: true})

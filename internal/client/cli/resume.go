@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,72 +15,97 @@ import (
 
 // clusterResume is "atoll cluster resume".
 func (a *App) clusterResume() *cobra.Command {
-	var dryRun, yes bool
+	var dryRun, accessOnly, yes bool
 	cmd := &cobra.Command{
 		Use:   "resume",
-		Short: "Let retention, schedules and expiry delete again after a restore",
-		Long: `Restored metadata may have older settings. So after a restore, rules, schedules,
-the trash and lifecycle rules delete nothing, while new versions and copies go
-on. Correct the settings, and then run this command.
+		Short: "Admit users and let retention delete again after a restore",
+		Long: `Restored metadata may have access that had ended, and older settings. So after a
+restore, the cluster accepts no password, access key or certificate, and no
+bucket is public. Rules, schedules, the trash and lifecycle rules delete
+nothing, while new versions and copies go on.
 
-Run it with --dry-run first, and check the users, grants, access keys,
-certificates and public buckets that it lists. That list ends with the pause.
+Run this command on a server, or with a server's token. It lists the users,
+grants, keys, certificates and public buckets, and what the present settings do
+not keep, and asks if there is anything. First end the access that should not
+be there, and correct the settings.
 
-It lists what the present settings do not keep, and asks if there is anything.
 Each rule or schedule deletes its part by the end of its next run. Status then
 stops reporting the restore.`,
 		Args:    cobra.NoArgs,
-		Example: "  atoll cluster resume --dry-run\n  atoll cluster resume",
+		Example: "  atoll cluster resume --dry-run\n  atoll cluster resume --access-only\n  atoll cluster resume",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.resumeDeletion(ctx, c, dryRun, yes) })
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.resume(ctx, c, dryRun, accessOnly, yes) })
 		},
 	}
 	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list the access and what would be deleted")
+	cmd.Flags().BoolVar(&accessOnly, "access-only", false, "admit users and keys, but leave deletion paused")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	return cmd
 }
 
-func (a *App) resumeDeletion(ctx context.Context, c *api.Client, dryRun, yes bool) error {
-	r, err := c.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
-	switch {
-	case err != nil:
+func (a *App) resume(ctx context.Context, c *api.Client, dryRun, accessOnly, yes bool) error {
+	r, err := c.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true, AccessOnly: accessOnly})
+	if err != nil {
 		return err
-	case !r.Paused:
+	}
+	var parts []string
+	if r.AccessPaused {
+		parts = append(parts, "access")
+	}
+	deletes := r.Paused && !accessOnly
+	if deletes {
+		parts = append(parts, "deletion")
+	}
+	what := strings.Join(parts, " and ")
+	list := func(w io.Writer, verb string, limit int) {
+		if printAccess(w, r); deletes {
+			printDue(w, verb, r, limit)
+		}
+	}
+	switch {
+	case what == "" && accessOnly:
+		return a.Show(r, func() { fmt.Fprintln(a.Out, "nothing to resume: access is not paused") })
+	case what == "":
 		return a.Show(r, func() { fmt.Fprintln(a.Out, "nothing to resume: deletion is not paused") })
 	case dryRun:
-		return a.Show(r, func() { printDue(a.Out, "would delete", r, len(r.Due)) })
+		return a.Show(r, func() { list(a.Out, "would delete", len(r.Due)) })
 	}
-	printDue(a.Err, "will delete", r, maxExpiringShown)
-	if !yes && (len(r.Due)+len(r.Unchecked) > 0 || len(mediumProblems(r)) > 0) {
-		if ok, err := a.confirm("resume deletion?"); err != nil || !ok {
+	list(a.Err, "will delete", maxExpiringShown)
+	if !yes && (r.AccessPaused && len(r.Access) > 0 || deletes && len(r.Due)+len(r.Unchecked)+len(mediumProblems(r)) > 0) {
+		if ok, err := a.confirm("resume " + what + "?"); err != nil || !ok {
 			return err
 		}
 	}
-	if _, err := c.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}); err != nil {
+	if _, err := c.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{AccessOnly: accessOnly}); err != nil {
 		return err
 	}
-	return a.Show(r, func() { fmt.Fprintln(a.Out, "deletion resumed") })
+	return a.Show(r, func() { fmt.Fprintln(a.Out, what, "resumed") })
 }
 
 // mediumProblems returns the problems of a restore, except the notes that follow each one.
 func mediumProblems(r *atollv1.ResumeDeletionResponse) (list []*atollv1.Problem) {
 	for _, p := range r.Problems {
-		if p.Code != "deletion-paused" && p.Code != "restore-unverified" {
+		if p.Code != "access-paused" && p.Code != "deletion-paused" && p.Code != "restore-unverified" {
 			list = append(list, p)
 		}
 	}
 	return list
 }
 
-func printDue(w io.Writer, verb string, r *atollv1.ResumeDeletionResponse, limit int) {
-	for _, p := range mediumProblems(r) {
-		fmt.Fprintln(w, client.Printable(p.Text))
-	}
+func printAccess(w io.Writer, r *atollv1.ResumeDeletionResponse) {
 	if len(r.Access) > 0 {
-		fmt.Fprintln(w, "the restore may have brought back access that had ended; this is in force:")
+		fmt.Fprintln(w, "the restore has brought back this access, and the passwords of that time; some may have ended since:")
+	} else if r.AccessPaused {
+		fmt.Fprintln(w, "there is no access to review")
 	}
 	for _, line := range r.Access {
 		fmt.Fprintln(w, " ", client.Printable(line))
+	}
+}
+
+func printDue(w io.Writer, verb string, r *atollv1.ResumeDeletionResponse, limit int) {
+	for _, p := range mediumProblems(r) {
+		fmt.Fprintln(w, client.Printable(p.Text))
 	}
 	shown := r.Due[:min(len(r.Due), limit)]
 	for _, d := range shown {

@@ -27,6 +27,8 @@ func TestResumeAsksIfThereIsSomethingToReview(t *testing.T) {
 	unchecked := &atollv1.ResumeDeletionResponse{Paused: true, Unchecked: []string{"the store"}}
 	renamed := &atollv1.ResumeDeletionResponse{Paused: true, Problems: []*atollv1.Problem{{Code: "name-conflict", Text: "app-found-1"}}}
 	plain := &atollv1.ResumeDeletionResponse{Paused: true, Problems: []*atollv1.Problem{{Code: "deletion-paused"}, {Code: "restore-unverified"}}}
+	users := &atollv1.ResumeDeletionResponse{Paused: true, AccessPaused: true, Access: []string{"user ann exists"}}
+	nobody := &atollv1.ResumeDeletionResponse{Paused: true, AccessPaused: true, Problems: []*atollv1.Problem{{Code: "access-paused"}}}
 	for _, c := range []struct {
 		preview *atollv1.ResumeDeletionResponse
 		flags   string
@@ -39,6 +41,11 @@ func TestResumeAsksIfThereIsSomethingToReview(t *testing.T) {
 		{due, "-y", 0, true, "deletion resumed"},
 		{unchecked, "", 2, false, "cannot check the store"},
 		{renamed, "", 2, false, "app-found-1"},
+		{users, "", 2, false, "user ann exists"},
+		{users, "--access-only", 2, false, "user ann exists"},
+		{users, "--access-only -y", 0, true, "access resumed"},
+		{nobody, "", 0, true, "access and deletion resumed"},
+		{due, "--access-only -y", 0, false, "access is not paused"}, // Release 0.5.0 would ignore the field, and delete.
 		{plain, "", 0, true, "nothing is due"},
 		{&atollv1.ResumeDeletionResponse{}, "", 0, false, "not paused"},
 	} {

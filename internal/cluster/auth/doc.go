@@ -17,6 +17,9 @@
 //   - AU3: A record that cannot be read ends nothing, and is read again by the next review.
 //   - AU4: Every holder is checked again and again, whether or not a watch reports a change. A watch only hastens that.
 //
+// After a restore, records may have rights that had ended. Admit then refuses everybody (catalog.AccessPause), which leaves
+// only the clients that are Trusted.
+//
 // Users are records of the catalog. Hashing a password takes 19 MiB, so all of it goes
 // through a few slots, and a password that was right is remembered as a keyed hash.
 package auth

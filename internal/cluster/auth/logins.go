@@ -53,6 +53,9 @@ func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
 
 // Verify checks a password as u.Verify does, and caches a success. After wrong passwords it waits (guesses).
 func (l *Service) Verify(ctx context.Context, u catalog.User, password string) error {
+	if u.Paused { // Nobody learns whether an old password is right.
+		return ErrPaused
+	}
 	if u.SignOn != nil {
 		return l.verifyLogin(ctx, u, password)
 	}

@@ -22,7 +22,7 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 	if err == nil {
 		_, err = Admit(name, &u)
 	}
-	if errors.Is(err, atoll.ErrDenied) {
+	if errors.Is(err, atoll.ErrDenied) && !errors.Is(err, ErrPaused) {
 		err = wrong
 	}
 	if err != nil {
@@ -34,6 +34,9 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 // Now implements api.Rights.
 func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
 	u, err := l.cat.User(ctx, name)
+	if err == nil && u.Paused {
+		return pausedSession(u)
+	}
 	if err == nil {
 		err = suspension(u, atoll.ErrNotExist)
 	}

@@ -57,6 +57,9 @@ func Admit(name string, u *catalog.User) (Principal, error) {
 	if u == nil {
 		return Principal{}, api.WithHint(fmt.Errorf("user %q does not exist: %w", name, atoll.ErrDenied), fmt.Sprintf("%q creates the user", "atoll user add "+name))
 	}
+	if u.Paused {
+		return Principal{}, ErrPaused
+	}
 	return PrincipalOf(*u), suspension(*u, atoll.ErrDenied)
 }
 
@@ -91,6 +94,9 @@ func (r Right) check(f catalog.Facts) error {
 func (r Right) principal(u *catalog.User) (Principal, error) {
 	if u == nil && r.terms == (terms{}) {
 		return Principal{Name: r.user}, nil
+	}
+	if r.user == catalog.Root && r.terms == (terms{}) { // Root was trusted, and has shown no credential that could end.
+		return Trusted().known, nil
 	}
 	who, err := Admit(r.user, u)
 	if err == nil && r.terms != (terms{}) && !r.terms.metBy(*u) {

@@ -43,36 +43,54 @@ func revokedIn(st *catalog.State) pki.Revoked {
 	return r
 }
 
-// loadRevoked refuses what was refused before.
-func (h *Home) loadRevoked() error {
+// readRevoked returns what was refused before.
+func (h *Home) readRevoked() (r pki.Revoked, err error) {
 	text, err := os.ReadFile(h.Path(revokedFile))
 	if os.IsNotExist(err) {
-		return nil
+		return r, nil
 	}
-	var r pki.Revoked
 	if err == nil {
 		err = json.Unmarshal(text, &r)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s: %v: %w", revokedFile, err, atoll.ErrCorrupt)
+		return r, fmt.Errorf("read %s: %v: %w", revokedFile, err, atoll.ErrCorrupt)
 	}
-	h.Identity.Revoke(r)
-	return nil
+	return r, nil
 }
 
-// HeedRevoked follows the list until ctx ends.
+// loadRevoked refuses what was refused before.
+func (h *Home) loadRevoked() error {
+	r, err := h.readRevoked()
+	if err == nil {
+		h.Identity.Revoke(r)
+	}
+	return err
+}
+
+// HeedRevoked follows the list until ctx ends. A server's revocation is final, so one that a restored catalog lacks is
+// recorded again.
 func (s *Membership) HeedRevoked(ctx context.Context) {
 	var known pki.Revoked
+	before, _ := s.home.readRevoked()               // The start has failed if it cannot be read.
+	servers, generation := before.Members, int64(0) // A new generation has new shared secrets.
 	again := time.NewTimer(0)
 	defer again.Stop()
 	for {
 		changed := s.cat.Changed()
 		s.reviewTokens()
-		now := revokedIn(s.cat.State())
-		if !maps.Equal(now.Members, known.Members) || !maps.Equal(now.Users, known.Users) {
+		st := s.cat.State()
+		now := revokedIn(st)
+		forgotten := slices.DeleteFunc(slices.Sorted(maps.Keys(servers)), func(id string) bool { return now.Members[id] })
+		maps.Copy(now.Members, servers)
+		servers = now.Members
+		if len(forgotten) > 0 || st.Generation != generation || !maps.Equal(now.Members, known.Members) || !maps.Equal(now.Users, known.Users) {
 			s.home.Identity.Revoke(now)
-			if err := s.revokedChanged(ctx, now); err == nil {
-				known = now
+			var err error
+			for _, id := range forgotten {
+				err = errors.Join(err, s.revokeServer(ctx, id))
+			}
+			if err = errors.Join(err, s.revokedChanged(ctx, now)); err == nil {
+				known, generation = now, st.Generation
 			} else if ctx.Err() == nil {
 				s.log.Warn("revoked certificates are refused, but the cleanup after revocation failed; retrying", "err", err)
 				again.Reset(time.Second)
@@ -85,6 +103,11 @@ func (s *Membership) HeedRevoked(ctx context.Context) {
 			return
 		}
 	}
+}
+
+func (s *Membership) revokeServer(ctx context.Context, id string) error {
+	_, err := s.cat.RevokeCertificate(ctx, catalog.Certificate{Server: id}, time.Now().Add(pki.MemberLife))
+	return err
 }
 
 // revokedChanged notes the list for the next start, and takes the new secret when the
@@ -108,6 +131,7 @@ func (s *Membership) noteCertificate(ctx context.Context, m *pki.Member, next st
 	_, err := s.cat.NoteCertificate(ctx, catalog.Certificate{
 		Server: m.ID(), Host: s.session().Process().Host, Issued: time.Now(), Expires: m.Expires(), By: m.CAHash(), Knows: next,
 		TokenHash: tokenHash(s.home.Token), Release: s.session().Process().Version, Level: s.opts.Level,
+		OnlyController: slices.Equal(s.cfg.Roles, []string{ControllerRole}),
 	})
 	return err
 }
@@ -166,11 +190,16 @@ func (s *Membership) RevokeCertificate(ctx context.Context, r *atollv1.RevokeCer
 // and without nodes.
 func (s *Membership) formerServer(name string) (string, error) {
 	st := s.cat.State()
-	var ids []string
+	var ids, retired []string
 	for _, c := range st.Certificates {
 		if c.Server == name || c.Server != "" && c.Host == name && c.Revoked.IsZero() {
 			ids = append(ids, c.Server)
+		} else if c.Retiring && c.Host == name {
+			retired = append(retired, c.Server)
 		}
+	}
+	if len(ids) == 0 && len(retired) > 0 { // The leader has come first.
+		return slices.Min(retired), nil
 	}
 	if len(ids) != 1 {
 		err := fmt.Errorf("%d servers are named %q: %w", len(ids), name, atoll.ErrNotExist)

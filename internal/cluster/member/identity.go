@@ -31,8 +31,12 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 	var noted, tried *pki.Member
 	heeded, told := int64(-1), int64(-1) // revisions of the authorities
 	said, seenLevel := "", 0
+	generation := s.cat.State().Generation
 	for {
 		changed, a, level := s.cat.Changed(), s.cat.State().Authorities, s.cat.State().Cluster.Level
+		if now := s.cat.State().Generation; now != generation { // The restored record may have a token that was replaced.
+			generation, noted, heeded = now, nil, -1
+		}
 		if a.Rev == heeded && level == seenLevel {
 			select {
 			case <-ctx.Done():

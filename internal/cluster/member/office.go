@@ -645,6 +645,9 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 		return nil, err
 	}
 	s.note(ctx, catalog.Event{Kind: "controller", Text: "server is no longer a controller", Object: cmp.Or(old.Host, old.Address)})
+	if err := s.retireWithRole(ctx, old); err != nil {
+		return nil, fmt.Errorf("server %s is no longer a controller, but: %w", r.Server, err)
+	}
 	return s.ListControllers(ctx, nil)
 }
 

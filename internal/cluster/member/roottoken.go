@@ -64,12 +64,14 @@ func (s *Membership) reviewTokens() {
 
 // acceptsToken reports whether hash is that of another server's token. A token counts while its server has a valid
 // certificate, which lies in the same directory and grants as much. During a rotation, either CA may have signed that.
+// It ends with the server's last role. A restored catalog may not know of that end, so until access is resumed the server must run.
 func (s *Membership) acceptsToken(hash string) bool {
 	st, self := s.cat.State(), s.home.Identity.Member()
 	trusted := []string{self.CAHash(), st.Authorities.Signing.Hash, st.Authorities.Former.Hash}
 	for _, c := range st.Certificates {
 		if hash != "" && c.Server != self.ID() && subtle.ConstantTimeCompare([]byte(c.TokenHash), []byte(hash)) == 1 {
-			return c.Valid() && time.Now().Before(c.Expires) && c.By != "" && slices.Contains(trusted, c.By)
+			ended := st.Retired(c) || st.AccessPause != nil && !st.RolesOf(c.Server).Running
+			return !ended && c.Valid() && time.Now().Before(c.Expires) && c.By != "" && slices.Contains(trusted, c.By)
 		}
 	}
 	return false

@@ -21,7 +21,13 @@ func (b *Backend) DrainHost(ctx context.Context, r *atollv1.DrainHostRequest) (*
 		return nil, err
 	}
 	nodes := controller.HostNodes(st, r.Host)
-	if len(nodes) == 0 {
+	var retiring []string
+	for _, c := range st.Certificates {
+		if c.Retiring && c.Valid() && c.Host == r.Host && r.Cancel {
+			retiring = append(retiring, c.Server)
+		}
+	}
+	if len(nodes)+len(retiring) == 0 {
 		return nil, fmt.Errorf("host %s has no storage nodes: %w", r.Host, atoll.ErrNotExist)
 	}
 	if err := controller.MayDrainHost(st, r.Host); err != nil && !r.Cancel {
@@ -39,6 +45,14 @@ func (b *Backend) DrainHost(ctx context.Context, r *atollv1.DrainHostRequest) (*
 			return nil, err
 		}
 		out.Nodes = append(out.Nodes, uint32(id))
+		if server := st.Nodes[id].Member; r.Remove && !r.Cancel && !slices.Contains(retiring, server) {
+			retiring = append(retiring, server)
+		}
+	}
+	for _, server := range retiring {
+		if err := b.cat.SetRetiring(ctx, server, !r.Cancel, 0); err != nil {
+			return nil, err
+		}
 	}
 	return out, nil
 }

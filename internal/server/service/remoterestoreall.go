@@ -109,6 +109,9 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 	if err != nil {
 		return err
 	}
+	if err := r.pauseAccess(ctx, c, rec, inUse); err != nil {
+		return err
+	}
 	for _, u := range c.Users {
 		have, err := r.b.cat.User(ctx, u.Name)
 		customized := u.Hash != "" || u.Strict || u.Quota != 0

@@ -74,11 +74,16 @@ func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
 	return append(lines, capLines(ofBuckets, `"atoll s3 bucket ls" lists all`)...), err
 }
 
-// describeCertificates lists the users whose certificates are accepted.
+// describeCertificates lists the users whose certificates are accepted, and such servers that do not run.
 func (b *Backend) describeCertificates() (lines []string) {
-	for _, c := range b.cat.State().Certificates {
-		if c.User != "" && c.Valid() && c.Expires.After(b.cat.Clock().Now()) {
+	st := b.cat.State()
+	for _, c := range st.Certificates {
+		switch {
+		case !c.Valid() || !c.Expires.After(b.cat.Clock().Now()):
+		case c.User != "":
 			lines = append(lines, fmt.Sprintf("user %q has a valid certificate", c.User))
+		case !st.RolesOf(c.Server).Running:
+			lines = append(lines, fmt.Sprintf("server %s is down, and has a valid certificate and token", st.ServerName(c.Server)))
 		}
 	}
 	slices.Sort(lines)

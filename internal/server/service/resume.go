@@ -34,21 +34,33 @@ func (b *Backend) ResumeDeletion(ctx context.Context, r *atollv1.ResumeDeletionR
 	if err := st.Reconciled(); err != nil {
 		return nil, api.WithHint(err, `start the servers of all nodes; "atoll node ls" lists them`)
 	}
-	out := &atollv1.ResumeDeletionResponse{Paused: st.DeletionPaused(), Problems: health.ProblemMessages(controller.RecoveryProblems(st))}
+	out := &atollv1.ResumeDeletionResponse{
+		Paused: st.DeletionPaused(), AccessPaused: st.AccessPause != nil, Problems: health.ProblemMessages(controller.RecoveryProblems(st)),
+	}
 	if !r.DryRun {
+		err := b.cat.ResumeAccess(ctx)
+		if err == nil && out.AccessPaused {
+			b.note(ctx, catalog.Event{Kind: "security", Text: "restored users, keys and grants confirmed"})
+			outlastS3Caches(ctx)
+		}
+		if err != nil || r.AccessOnly {
+			return out, err
+		}
 		return out, b.cat.ResumeDeletion(ctx)
 	}
-	if !out.Paused {
-		return out, nil
+	var err error
+	if out.AccessPaused {
+		out.Access, err = b.describeAccess(ctx)
+	}
+	if err != nil || !out.Paused || r.AccessOnly {
+		return out, err
 	}
 	for _, list := range []func(context.Context, *dueList) error{b.dueTrash, b.dueBuckets, b.dueCopies, b.dueVersions} {
 		if err := list(ctx, &dueList{out}); err != nil {
 			return nil, err
 		}
 	}
-	var err error
-	out.Access, err = b.describeAccess(ctx)
-	return out, err
+	return out, nil
 }
 
 // dueList fills in the response of a dry run.

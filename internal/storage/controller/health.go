@@ -42,6 +42,7 @@ func Health(st *catalog.State, own ...catalog.Problem) Summary {
 			"the metadata was restored from a backup and is being reconciled with the nodes; media open once all nodes are up")
 	}
 	h.problems = append(h.problems, RecoveryProblems(st)...)
+	h.retired()
 	h.nodes()
 	h.links()
 	h.copysets()

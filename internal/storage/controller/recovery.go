@@ -10,18 +10,21 @@ import (
 // RecoveryProblems returns what the operator has to review after a reconciliation. Most are notes, because
 // all data can be used, and scripts wait for a healthy cluster after a restore.
 func RecoveryProblems(st *catalog.State) []catalog.Problem {
-	r := st.Recovery
-	if r == nil || st.Restored != nil {
-		return nil
+	h, r := &judge{st: st}, st.Recovery
+	if p := st.AccessPause; p != nil && st.Restored == nil {
+		h.add(note, "access-paused", `on a server, end what "atoll cluster resume --dry-run" lists and should not be there; then run "atoll cluster resume --access-only"`,
+			"no password, key or certificate is accepted and no bucket is public, because they were restored as of %s", p.Taken.UTC().Format(time.DateTime+" MST"))
 	}
-	h := &judge{st: st}
+	if r == nil || st.Restored != nil {
+		return h.problems
+	}
 	if missed := st.MissedNodes(); len(missed) > 0 {
 		h.add(degraded, "restore-missed-nodes",
 			`stop the clients; if nothing was written since the restore, stop all servers and repeat it; "atoll cluster resume" accepts the media as they are`,
 			"media may have older contents: the restored metadata was reconciled without %s %v, which it did not know", plural(len(missed), "node", "nodes"), missed)
 	}
-	h.add(note, "deletion-paused", `check the rules, schedules and lifecycle rules, and the access that "atoll cluster resume --dry-run" lists; then run "atoll cluster resume"`,
-		"retention, schedules and expiry delete nothing, because the metadata went back to %s, and with it users, grants and keys", r.Taken.UTC().Format(time.DateTime+" MST"))
+	h.add(note, "deletion-paused", `check the rules, schedules and lifecycle rules with "atoll cluster resume --dry-run"; then run "atoll cluster resume"`,
+		"retention, schedules and expiry delete nothing, because the metadata went back to %s", r.Taken.UTC().Format(time.DateTime+" MST"))
 	h.add(note, "restore-unverified", `start any such server before clients write; check "atoll ls" and the devices in "atoll volume info", then run "atoll cluster resume"`,
 		"the disks cannot show every change since then: a server that joined later and is still down may hold newer data, "+
 			"and a removal, fence, rename or setting is undone unless it reached its medium's log")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/curve"
 	"github.com/atollstore/atoll/internal/server/frontend"
@@ -46,7 +47,12 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		o.Sizes = curve.AnySizes()
 	}
 	g := curve.New(o)
-	tcp := g.Distrusting(c.Policy.CheckTrust)
+	tcp := g.Distrusting(func(ctx context.Context) error {
+		if env.Catalog.State().AccessPause != nil { // A restored user may have become strict since, and root may have got a password.
+			return auth.ErrPaused
+		}
+		return c.Policy.CheckTrust(ctx)
+	})
 	for _, path := range []string{"/curve/v1/", "/SnapshotCloneService", "/SnapshotCloneService/"} {
 		env.Route(api.Mount{Path: path, TCP: tcp, Unix: g})
 	}

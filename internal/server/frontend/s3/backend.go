@@ -69,6 +69,9 @@ func (b backend) loadKey(ctx context.Context, id string) (accessKey, error) {
 // keyOf returns what a key allows, without its secret. It returns ErrNotExist if u, which may be nil, cannot use the key.
 func keyOf(k catalog.AccessKey, u *catalog.User) (*gateway.Key, error) {
 	who, err := auth.Admit(k.User, u)
+	if errors.Is(err, auth.ErrPaused) {
+		return nil, err
+	}
 	if err != nil || who.Viewer || !k.BelongsTo(*u) {
 		return nil, fmt.Errorf("the user of access key %s: %w", k.ID, atoll.ErrNotExist)
 	}
@@ -127,7 +130,13 @@ func (b backend) loadBucket(ctx context.Context, name string) (bucket gateway.Bu
 		return bucket, err
 	}
 	bucket = bucketOf(m)
-	bucket.Rules, err = rulesOf(m)
+	if bucket.Rules, err = rulesOf(m); err != nil || len(bucket.Rules.Public) == 0 {
+		return bucket, err
+	}
+	paused, err := b.env.Catalog.AccessPaused(ctx)
+	if paused { // Restored rules may lack a later withdrawal.
+		bucket.Rules.Public = nil
+	}
 	return bucket, err
 }
 

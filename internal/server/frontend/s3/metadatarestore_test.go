@@ -30,8 +30,12 @@ func restorable(t *testing.T) func(*catalog.Backup) *cluster {
 	}
 }
 
+func (c *cluster) resumeAccess(t *testing.T) {
+	clienttest.Succeeds(t)(c.root.Cluster.ResumeDeletion(t.Context(), &atollv1.ResumeDeletionRequest{AccessOnly: true}))
+}
+
 // A bucket keeps the rules that it got after the backup, and they delete nothing until the operator resumes that.
-// The operator is also shown a grant that has returned.
+// The operator is also shown a grant that has returned, and nobody gets in before that.
 func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -41,6 +45,7 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	c.alice = c.newKey(t, &atollv1.CreateAccessKeyRequest{User: catalog.Root})
 	b := c.bucket(t, "site")
 	b.want(200, "PUT", "k", "kept")
+	b.want(204, "PUT", "?policy", publicPolicy("site/*"))
 	clienttest.Succeeds(t)(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob"}))
 	clienttest.Succeeds(t)(c.root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "bob", Access: "read"}))
 	clienttest.Succeeds(t)(c.root.Users.CertifyUser(ctx, &atollv1.CertifyUserRequest{Name: "bob"}))
@@ -55,6 +60,12 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 
 	c = start(backup)
 	b = b.at(c.primary)
+	wantNote(t, b.want(403, "GET", "k", "").field("Message"), "atoll cluster resume")
+	b.as(client{}).want(403, "GET", "k", "")
+	review, err := c.root.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
+	noError(t, err)
+	c.resumeAccess(t)
+	b.as(client{}).wantContent("k", "kept")
 	wantEqual(t, "the rule's prefix", b.want(200, "GET", "?lifecycle", "").field("Prefix"), "logs/0/")
 	b.want(200, "PUT", "?lifecycle", expired) // New rules are applied immediately.
 	time.Sleep(time.Second)
@@ -63,9 +74,9 @@ func TestLifecycleAfterMetadataRestore(t *testing.T) {
 	if err != nil || len(preview.Due) != 1 || preview.Due[0].Name != "site" {
 		t.Errorf("the dry run lists %v, %v", preview, err)
 	}
-	wantEqual(t, "the access in force", strings.Join(preview.Access, "; "),
+	wantEqual(t, "the access to review", strings.Join(review.Access, "; "),
 		`user "bob" exists, without a password; user "bob" may read "old" if it returns from the trash; user "bob" may read "site"; `+
-			`user "root" has the access key `+b.id+`; user "bob" has a valid certificate`)
+			`user "root" has the access key `+b.id+`; user "bob" has a valid certificate; bucket "site" is public`)
 	clienttest.Succeeds(t)(c.root.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	b.want(200, "PUT", "?lifecycle", expired)
 	clienttest.Eventually(t, "the object expires", func() bool { return b.list("") == "" })
@@ -90,6 +101,7 @@ func TestObjectLockAfterMetadataRestore(t *testing.T) {
 	clienttest.Stop(t, c.primary)
 
 	c = start(backup)
+	c.resumeAccess(t)
 	afterLoss := func() func(any, error) {
 		id := c.record(t, "backups").ID
 		clienttest.Eventually(t, "the bucket closes", func() bool { return clienttest.CloseUnused(t, c.primary, id) })

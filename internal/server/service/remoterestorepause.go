@@ -1,0 +1,20 @@
+package service
+
+import (
+	"context"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// pauseAccess has the operator review the passwords and keys that a description is about to bring, because the store may
+// not have heard of their end. A cluster in use keeps serving its own users, unless the store is known to be of the past.
+func (r *clusterRestore) pauseAccess(ctx context.Context, c *offsite.Cluster, store catalog.Remote, inUse bool) error {
+	hasLogins := len(c.AccessKeys)+len(c.SignOnKeys) > 0 || slices.ContainsFunc(c.Users, func(u offsite.User) bool { return u.Hash != "" })
+	if !hasLogins || store.UsersFrom == c.ID || inUse && store.AsOf.IsZero() {
+		return nil
+	}
+	r.note(`no password or key is accepted until root has reviewed them with "atoll cluster resume"`)
+	return r.b.cat.PauseAccess(ctx, c.Time)
+}
