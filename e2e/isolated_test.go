@@ -33,7 +33,7 @@ func isolatedWith(t *testing.T, cloneFlags uintptr) bool {
 		must(t, unix.Mount("proc", "/proc", "proc", 0, ""))
 		for _, m := range slices.Backward(mountsHere(t)) { // These copies would keep other tests' devices busy.
 			// A run has one temporary directory on the disk and one on tmpfs, with the same name.
-			if strings.Contains(m.dir, "/"+filepath.Base(os.TempDir())+"/") || m.kind == "fuse.atoll" {
+			if strings.Contains(m.dir, "/"+filepath.Base(os.TempDir())+"/") || strings.HasSuffix(m.kind, ".atoll") {
 				_ = unix.Unmount(m.dir, unix.MNT_DETACH)
 			}
 		}

@@ -189,7 +189,7 @@ func (st stall) clients(t *testing.T) (c *cluster, list []*prober) {
 		dir := filepath.Join(s.dir, "mnt")
 		run(t, "mkdir", dir)
 		s.atoll("mount", "files", dir)
-		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_FORCE|syscall.MNT_DETACH) })
 		uri := func(name string) string { // "volume url" would name the primary.
 			return nbd.Address{Network: "unix", Addr: filepath.Join(s.data, "nbd.sock"), Export: name}.String()
 		}

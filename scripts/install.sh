@@ -28,8 +28,9 @@ mv -f "$root/bin/.atoll.new" "$root/bin/atoll"
 helpers=$root/sbin
 [ "$prefix" != /usr/local ] || helpers=${DESTDIR:-}/sbin
 mkdir -p "$helpers" "$root/lib/systemd/system" "$share"/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-ln -sf "$prefix/bin/atoll" "$helpers/mount.atoll"
-ln -sf "$prefix/bin/atoll" "$helpers/mount.fuse.atoll"
+for helper in mount.atoll mount.fuse.atoll mount.fuseblk.atoll umount.fuse.atoll; do
+  ln -sf "$prefix/bin/atoll" "$helpers/$helper"
+done
 
 sed "s|=/usr/bin/atoll |=$prefix/bin/atoll |" "$repo/deploy/systemd/atoll.service" >"$root/lib/systemd/system/atoll.service"
 "$native" man "$share/man/man1" >/dev/null

@@ -21,10 +21,10 @@ serve() {
   echo $! >"$dir/pid"
   for _ in $(seq 100); do "$atoll" status >/dev/null 2>&1 && break; sleep 0.3; done
 }
-helper=/sbin/mount.fuse.atoll # which mount(8) wants there
+helpers=(/sbin/mount.fuse.atoll /sbin/mount.fuseblk.atoll) # which mount(8) wants there
 end() {
   for m in mount test scratch; do "$atoll" umount --force "$dir/$m" 2>/dev/null || true; done
-  [ "$(readlink "$helper")" != "$atoll" ] || rm "$helper"
+  for helper in "${helpers[@]}"; do [ "$(readlink "$helper")" != "$atoll" ] || rm "$helper"; done
   local server
   server=$(cat "$dir/pid")
   kill "$server" || true
@@ -48,9 +48,9 @@ suite() { # name, command
 xfstests() {
   "$atoll" fs create suites-test
   "$atoll" fs create suites-scratch
-  [ -e "$helper" ] || ln -s "$atoll" "$helper"
+  for helper in "${helpers[@]}"; do [ -e "$helper" ] || ln -s "$atoll" "$helper"; done
   # It wants the type to be fuse, without what follows.
-  printf '#!/bin/sh\n/bin/df "$@" | sed "s/fuse\\.atoll /fuse       /"\n' >"$dir/bin/df"
+  printf '#!/bin/sh\n/bin/df "$@" | sed -E "s/fuse(blk)?\\.atoll /fuse       /"\n' >"$dir/bin/df"
   chmod +x "$dir/bin/df"
   cat >"$dir/config" <<END
 export FSTYP=fuse FUSE_SUBTYP=.atoll TEST_DEV=suites-test TEST_DIR=$dir/test SCRATCH_DEV=suites-scratch SCRATCH_MNT=$dir/scratch

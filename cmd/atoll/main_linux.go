@@ -23,12 +23,12 @@ func raiseProcs() {
 	}
 }
 
-// runMountHelper mounts if mount(8) has called this program, and reports whether it has.
+// runMountHelper runs if mount(8) or umount(8) has called this program, and reports whether it has.
 func runMountHelper(ctx context.Context, app *cli.App, root *cobra.Command) (code int, ok bool) {
 	if !cli.IsMountHelper(os.Args[0]) {
 		return 0, false
 	}
-	return cli.RunMountHelper(ctx, app, root, os.Args[1:]), true
+	return cli.RunMountHelper(ctx, app, root, os.Args[0], os.Args[1:]), true
 }
 
 // serverCommands returns the commands that run a server or open its data.

@@ -23,6 +23,8 @@ contents:
   - {src: usr/bin/atoll, dst: /usr/bin/atoll}
   - {src: ../bin/atoll, dst: /usr/sbin/mount.atoll, type: symlink}
   - {src: ../bin/atoll, dst: /usr/sbin/mount.fuse.atoll, type: symlink}
+  - {src: ../bin/atoll, dst: /usr/sbin/mount.fuseblk.atoll, type: symlink}
+  - {src: ../bin/atoll, dst: /usr/sbin/umount.fuse.atoll, type: symlink}
   - {src: usr/lib/systemd/system/atoll.service, dst: /usr/lib/systemd/system/atoll.service}
   - {src: usr/lib/systemd/system/atoll-*@.service, dst: /usr/lib/systemd/system/}
   - {dst: /etc/atoll, type: dir}

@@ -13,7 +13,7 @@ remove | 0)
   fi
   # Without a server these would hang and lose unflushed writes, and no program would be left to end them.
   used=$(
-    grep -s ' fuse\.atoll ' /proc/self/mounts | cut -d ' ' -f 2
+    grep -sE ' fuse(blk)?\.atoll ' /proc/self/mounts | cut -d ' ' -f 2
     for record in /run/atoll/attach/*.json; do
       [ ! -e "$record" ] || basename "$record" .json | tr % /
     done

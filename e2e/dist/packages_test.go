@@ -75,7 +75,7 @@ func TestMakeInstall(t *testing.T) {
 func TestDebRunsTour(t *testing.T) {
 	deb, tree := artefact(t, "atoll-*-linux-ARCH.deb"), t.TempDir()
 	run(t, "dpkg-deb", "--extract", deb, tree)
-	checkTree(t, tree+"/usr", "sbin/mount.atoll", "sbin/mount.fuse.atoll", "share/zsh/vendor-completions/_atoll", "share/doc/atoll/third-party-licenses")
+	checkTree(t, tree+"/usr", "sbin/mount.atoll", "sbin/mount.fuse.atoll", "sbin/mount.fuseblk.atoll", "sbin/umount.fuse.atoll", "share/zsh/vendor-completions/_atoll", "share/doc/atoll/third-party-licenses")
 	checkVersion(t, tree+"/usr/bin/atoll")
 
 	h := boot(t, "host1", distDir(t))
@@ -131,7 +131,7 @@ func TestRPM(t *testing.T) {
 	}
 	rpm("--install", "--nodeps", "--noscripts", file)
 	rpm("--verify", "--nodeps", "atoll")
-	checkTree(t, root+"/usr", "sbin/mount.atoll", "sbin/mount.fuse.atoll", "share/zsh/site-functions/_atoll", "share/doc/atoll/third-party-licenses")
+	checkTree(t, root+"/usr", "sbin/mount.atoll", "sbin/mount.fuse.atoll", "sbin/mount.fuseblk.atoll", "sbin/umount.fuse.atoll", "share/zsh/site-functions/_atoll", "share/doc/atoll/third-party-licenses")
 	checkVersion(t, root+"/usr/bin/atoll")
 	arch := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
 	version := strings.ReplaceAll(strings.Replace(distVersion(t)[1:], "-", "~", 1), "-", ".")

@@ -30,11 +30,13 @@ mount it again after a reboot, add it to /etc/fstab.
 Any Unix user can mount a file system as its owner, with --server and --user.
 Only that Unix user can enter the mount, and appears to own every file in it.
 
-Under the names mount.atoll and mount.fuse.atoll, this program is a helper for
-mount(8), /etc/fstab and systemd:
+Under these names, this program is a helper for mount(8), umount(8), /etc/fstab
+and systemd:
 
   ln -s /usr/bin/atoll /sbin/mount.atoll
-  ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
+  ln -s /usr/bin/atoll /sbin/mount.fuse.atoll
+  ln -s /usr/bin/atoll /sbin/mount.fuseblk.atoll
+  ln -s /usr/bin/atoll /sbin/umount.fuse.atoll`,
 		Example: "  mkdir -p /mnt/photos /mnt/old\n  atoll mount photos /mnt/photos\n  atoll mount photos@monday:/2024 /mnt/old",
 		GroupID: "use",
 		Args: func(_ *cobra.Command, args []string) error {

@@ -77,7 +77,7 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	default:
 		return err
 	}
-	if !force && fuse.IsPaused(dir) { // pausing has made everything durable
+	if !force && fuse.IsPaused(dir) { // leave refuses if a crash has left changes that are not durable
 		return leave(dir)
 	}
 	wait := forceWait

@@ -16,14 +16,20 @@ import (
 
 // IsMountHelper tells whether the program was called as mount(8) calls the helper of a
 // type of file systems: /sbin/mount.atoll is another name of the program. For what is mounted
-// already mount(8) has the type from the kernel, which says fuse.atoll.
+// already mount(8) has the type from the kernel, such as fuse.atoll. umount(8) has a helper too,
+// for the type whose kernel does not wait at an unmount.
 func IsMountHelper(program string) bool {
 	name := filepath.Base(program)
-	return name == "mount.atoll" || name == "mount.fuse.atoll"
+	kind, mounts := strings.CutPrefix(name, "mount.")
+	return mounts && (kind == "atoll" || fuse.IsType(kind)) || name == unmountHelper
 }
 
 // RunMountHelper mounts as "mount -t atoll NAME DIR -o OPTIONS" and /etc/fstab want it.
-func RunMountHelper(ctx context.Context, app *App, root *cobra.Command, args []string) int {
+// Under the name of umount(8)'s helper, it unmounts.
+func RunMountHelper(ctx context.Context, app *App, root *cobra.Command, program string, args []string) int {
+	if filepath.Base(program) == unmountHelper {
+		return runUnmountHelper(ctx, app, root, args)
+	}
 	args, err := helperArgs(args)
 	if err != nil {
 		app.PrintError(root, err)
@@ -94,4 +100,4 @@ func helperArgs(args []string) ([]string, error) {
 var ownToMount = []string{"", "rw", "defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "group",
 	"exec", "atime", "diratime", "async", "comment", "symfollow",
 	// What every mount has; mount(8) repeats it for a remount.
-	"default_permissions", "allow_other", "user_id", "group_id", "max_read", "rootmode"}
+	"default_permissions", "allow_other", "user_id", "group_id", "max_read", "blksize", "rootmode"}

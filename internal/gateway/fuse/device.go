@@ -94,7 +94,7 @@ func (d *device) next(buf []byte) []byte {
 		n, err := d.readRequest(buf)
 		switch {
 		case err == nil && n >= requestHeader:
-			return buf[:n]
+			return asRootSync(buf[:n])
 		case errors.Is(err, unix.EINTR), errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOENT):
 		default: // The error is normally ENODEV.
 			d.markGone()

@@ -7,6 +7,8 @@
 // appends.go, directwrite.go). An inode that loses its last name stays until the kernel forgets it.
 // Rights are checked by the kernel (default_permissions), ACLs included.
 //
+// sync, syncfs and umount make everything durable where the kernel passes them on (fuseblk.go, unmount.go).
+//
 // A relay saves round trips for what its kernel has just created (newfiles.go, newdirs.go, writebehind.go).
 //
 // An exclusive mount, and a local one of a version, has the lease instead. Its kernel caches

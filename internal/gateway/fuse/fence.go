@@ -73,7 +73,7 @@ func (f *fence) around(dir string, swap func() error) error {
 			continue
 		}
 		for _, fd := range entries("/proc/" + name + "/fd") {
-			d := descriptor{"/proc/" + name + "/fd/" + fd, unix.Mkdev(0, uint32(old.minor))}
+			d := descriptor{"/proc/" + name + "/fd/" + fd, deviceNumber(old.minor)}
 			if d.open() && mayBeLocked("/proc/"+name+"/fdinfo/"+fd) {
 				f.stale[pid] = append(f.stale[pid], d)
 			}

@@ -26,7 +26,7 @@ import (
 // exits when the mount is unmounted or has waited too long, and programs then get errors. For a
 // server that may be killed, a holder stands by from the start (standby.go).
 
-// A holder is started with these descriptors. It sends all but the first two.
+// A holder is started with these descriptors. It sends all but the first two. One more follows them for ownNamespace.
 const (
 	holderListener = 3
 	holderMarker   = standby.Socket // For a standby, this is the socket of the server's noticeProxy.
@@ -112,7 +112,11 @@ func (p *Paused) holderFiles(socket string) (files []*os.File, err error) {
 	if p.journal != nil {
 		journal = p.journal.fd
 	}
-	for _, fd := range []int{p.marker, p.dev.fd, p.locks, state, journal} {
+	fds := []int{p.marker, p.dev.fd, p.locks, state, journal}
+	if namespace, err := ownNamespace(); err == nil { // After an error, no mount has a block device.
+		fds = append(fds, int(namespace.Fd()))
+	}
+	for _, fd := range fds {
 		dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
 			return files, err
@@ -149,12 +153,14 @@ func RunHolder(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if s.Ticket == nil && !awaitCrash(s.Minor) {
+		return nil
+	}
+	j, _ := openJournal(holderJournal) // j is nil for the placeholder.
+	unsynced := j.unsynced()
 	if s.Ticket == nil {
-		if !awaitCrash(s.Minor) {
-			return nil
-		}
 		s.Until = time.Now().Add(fs.MaxPause)
-		if marker := markPaused(s.Minor); marker >= 0 {
+		if marker := markPaused(s.Minor, unsynced); marker >= 0 {
 			_, _ = unix.Dup3(marker, holderMarker, 0), unix.Close(marker) // Without the marker, the mount merely looks slow.
 		}
 	}
@@ -165,7 +171,8 @@ func RunHolder(ctx context.Context) error {
 		if _, err := unix.Poll(polled, 100); err != nil && err != unix.EINTR {
 			break
 		}
-		if polled[1].Revents != 0 {
+		// An unmount may wait for the connection. That lasts until the next server only if there is something to replay.
+		if polled[1].Revents != 0 || hasBlockDevice(s.Minor) && !unsynced && !inTree(s.Minor) {
 			break
 		}
 		if polled[0].Revents != 0 && handOver() {
@@ -233,6 +240,9 @@ func takeSimulated(k Kernel, memory *budget.Share, dir string) (*Paused, error) 
 // inherit returns the mount that a holder has sent. It takes over the descriptors.
 func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int, memory *budget.Share) (*Paused, error) {
 	s, err := readHeldState(state)
+	if err == nil && hasBlockDevice(s.Minor) {
+		_, err = ownNamespace()
+	}
 	if err == nil && s.Dir != dir {
 		err = fmt.Errorf("it has the one on %s: %w", s.Dir, atoll.ErrInvalid)
 	}
@@ -254,7 +264,7 @@ func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int
 		closeAll([]int{locks})
 		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
 	}
-	return &Paused{dir: dir, minor: s.Minor, dev: dev, locks: locks, ticket: s.Ticket, since: time.Now(), until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
+	return &Paused{dir: dir, minor: s.Minor, dev: dev, locks: locks, ticket: s.Ticket, since: time.Now(), until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor, j.unsynced())}, nil
 }
 
 // receivedFiles returns the descriptors in the control data of a message.

@@ -92,7 +92,7 @@ type Mount struct {
 	raw     *raw // nil for a far one
 	dev     *device
 	dir     string
-	minor   int          // of the device number, which names the connection
+	minor   int          // the number of the connection; see place
 	mirror  *mirror      // nil for one without the lease
 	relock  func() error // gives the mirror all locks again
 	fence   *fence
@@ -234,12 +234,12 @@ func (m *Mount) serve(s *responder, from *ticket) {
 		}
 	})
 	m.wg.Go(func() {
-		outcome, locks := m.done, -1
+		outcome, locks, unmounted := m.done, -1, false
 		var t *ticket
 		var err error
 		select {
 		case <-m.dev.gone:
-			if m.resumable.Load() { // It was unmounted, not cut.
+			if unmounted = m.resumable.Load(); unmounted { // It was unmounted, not cut.
 				s.raw.c.CacheDropped()
 			}
 		case <-m.pausing:
@@ -256,6 +256,9 @@ func (m *Mount) serve(s *responder, from *ticket) {
 			m.log.Warn("mount not paused; its open files will return errors", "err", err)
 		}
 		s.end()
+		if unmounted {
+			syncAfterUnmount(s.raw.f)
+		}
 		m.release(t, locks)
 		close(outcome)
 	})
@@ -303,7 +306,7 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		EnableSymlinkCaching: true,
 		EnableAcl:            true,
 		ExtraCapabilities: gofuse.CAP_HANDLE_KILLPRIV_V2 | gofuse.CAP_DONT_MASK | gofuse.CAP_ASYNC_DIO |
-			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT | gofuse.CAP_DIRECT_IO_ALLOW_MMAP,
+			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT | gofuse.CAP_DIRECT_IO_ALLOW_MMAP | capSyncFS,
 		Logger: log.New(io.Discard, "", 0),
 	}
 	if asks {
@@ -330,14 +333,14 @@ func (m *Mount) tune() {
 	if m.minor == 0 {
 		m.minor = at.minor
 	}
-	if err := os.WriteFile(fmt.Sprintf("/sys/class/bdi/0:%d/read_ahead_kb", at.minor), []byte("4096"), 0); err != nil {
+	if err := os.WriteFile("/sys/class/bdi/"+backingDeviceName(at.minor)+"/read_ahead_kb", []byte("4096"), 0); err != nil {
 		m.log.Debug("read-ahead not raised", "err", err)
 	}
 }
 
 // place is a mount as the kernel lists it.
 type place struct {
-	minor             int // of its device number
+	minor             int // of its device number, below the major if it has one; this names the connection
 	dir, kind, source string
 	words             string // its options
 }
@@ -348,7 +351,7 @@ func find(dir string) (at *place) {
 	if at = topmost(dir); at == nil {
 		at = topmost(resolved(dir))
 	}
-	if at != nil && at.kind != kernelType {
+	if at != nil && !IsType(at.kind) {
 		return nil
 	}
 	return at
@@ -376,9 +379,10 @@ func places() iter.Seq[place] {
 			if len(p) < 6 || len(q) < 3 {
 				continue
 			}
-			_, minor, _ := strings.Cut(p[2], ":")
-			n, err := strconv.Atoi(minor)
-			if err == nil && !yield(place{n, plain(p[4]), q[0], plain(q[1]), p[5] + "," + q[2]}) {
+			high, low, _ := strings.Cut(p[2], ":")
+			major, _ := strconv.Atoi(high) // The kernel writes both numbers or none.
+			minor, err := strconv.Atoi(low)
+			if err == nil && !yield(place{major<<minorBits | minor, plain(p[4]), q[0], plain(q[1]), p[5] + "," + q[2]}) {
 				return
 			}
 		}
@@ -390,14 +394,14 @@ func places() iter.Seq[place] {
 func Mounted() iter.Seq2[string, string] {
 	return func(yield func(dir, name string) bool) {
 		for p := range places() {
-			if p.kind == kernelType && !yield(p.dir, p.source) {
+			if IsType(p.kind) && !yield(p.dir, p.source) {
 				return
 			}
 		}
 	}
 }
 
-// kernelType is what the kernel calls file systems of Atoll.
+// kernelType is what the kernel calls file systems of Atoll that have no block device.
 const kernelType = "fuse.atoll"
 
 // plain turns a path back that the kernel wrote in its list of mounts.
@@ -623,8 +627,11 @@ func Clear(dir string) error {
 	return nil
 }
 
-// Leave ends a mount of another process, which notices, if nobody uses it.
+// Leave ends a mount of another process, which notices, if nobody uses it and no change would be lost.
 func Leave(dir string) error {
+	if err := requireSynced(dir); err != nil {
+		return err
+	}
 	err := unmount(dir, 0)
 	if errors.Is(err, unix.EBUSY) {
 		return fmt.Errorf("unmount %s: files are in use: %w", dir, atoll.ErrBusy)

@@ -97,7 +97,7 @@ type Paused struct {
 func (m *Mount) Pause() (*Paused, error) {
 	m.pause()
 	if p := m.takePaused(); p != nil {
-		p.dir, p.marker = m.dir, markPaused(p.minor)
+		p.dir, p.marker = m.dir, markPaused(p.minor, p.journal.unsynced())
 		return p, nil
 	}
 	return nil, fmt.Errorf("pause the mount on %s: %w", m.dir, ErrNotResumable)
@@ -157,10 +157,12 @@ func (m *Mount) dropPaused() {
 	}
 }
 
-// Resumable reports whether the mount is still on its directory, and has not waited too long.
+// Resumable reports whether the mount is still on its directory, and has not waited too long. An unmount that can
+// wait for a replay does so, and such a mount is resumable too.
 func (p *Paused) Resumable() bool {
 	at := p.dev.find(p.dir)
-	return at != nil && at.minor == p.minor && time.Now().Before(p.until) && !p.dev.disconnected()
+	wanted := at != nil && at.minor == p.minor || hasBlockDevice(p.minor) && p.journal.unsynced()
+	return wanted && time.Now().Before(p.until) && !p.dev.disconnected()
 }
 
 // Unmounted reports whether the directory has no mount of Atoll any more. It may be called after Cut.
@@ -199,18 +201,23 @@ func (p *Paused) close(held bool) {
 	closeAll([]int{p.locks, p.marker})
 }
 
-// pausedAddress is an abstract socket address that is bound while the mount of a number is paused.
-func pausedAddress(minor int) *unix.SockaddrUnix {
-	return &unix.SockaddrUnix{Name: fmt.Sprint("@atoll/paused-mount/", minor)}
+// pausedAddress is an abstract socket address that is bound while the mount of a number is paused. It also
+// tells whether the mount has changes that are not durable.
+func pausedAddress(minor int, unsynced bool) *unix.SockaddrUnix {
+	name := fmt.Sprint("@atoll/paused-mount/", minor)
+	if unsynced {
+		name += "/unsynced"
+	}
+	return &unix.SockaddrUnix{Name: name}
 }
 
 // markPaused returns a socket that IsPaused finds for as long as it is open, or -1.
-func markPaused(minor int) int {
+func markPaused(minor int, unsynced bool) int {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1
 	}
-	if unix.Bind(fd, pausedAddress(minor)) == nil {
+	if unix.Bind(fd, pausedAddress(minor, unsynced)) == nil {
 		_ = unix.Listen(fd, unix.SOMAXCONN) // Without the marker, the mount merely looks slow.
 	}
 	return fd
@@ -219,15 +226,17 @@ func markPaused(minor int) int {
 // IsPaused reports whether the mount on a directory is paused. It asks the mount nothing.
 func IsPaused(dir string) bool {
 	at := find(dir)
-	if at == nil {
-		return false
-	}
+	return at != nil && (at.marked(false) || at.marked(true))
+}
+
+// marked reports whether the mount's user has bound its pausedAddress.
+func (at *place) marked(unsynced bool) bool {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(fd)
-	if unix.Connect(fd, pausedAddress(at.minor)) != nil {
+	if unix.Connect(fd, pausedAddress(at.minor, unsynced)) != nil {
 		return false
 	}
 	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED) // Anybody can bind the address.

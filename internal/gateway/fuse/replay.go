@@ -92,6 +92,9 @@ func (e *entry) madeBy(at uint64) uint64 {
 	return e.answeredAt
 }
 
+// changes reports whether an entry that is to be replayed changes more than locks.
+func (e *entry) changes() bool { return kindOf(opcode(e.request()), e.request()) != kindLocking }
+
 // replayable is like ticket, but also checks that the entries can be replayed. No request is recorded meanwhile.
 func (j *journal) replayable() *ticket {
 	t := j.ticket()
@@ -99,8 +102,7 @@ func (j *journal) replayable() *ticket {
 		return nil
 	}
 	list, exact := j.plan()
-	changes := slices.ContainsFunc(list, func(e *entry) bool { return kindOf(opcode(e.request()), e.request()) != kindLocking })
-	if !exact || changes && t.Checkpoint.Token == 0 {
+	if !exact || slices.ContainsFunc(list, (*entry).changes) && t.Checkpoint.Token == 0 {
 		return nil
 	}
 	return t

@@ -45,6 +45,7 @@ type remote struct {
 	creates   atomic.Bool       // The relay also takes leases on what it creates.
 	last      bool              // The relay has sent its last request. Only deliver uses this.
 	final     bool              // The mount will not come back. Only deliver uses this.
+	unmounted bool              // The mount was unmounted, not cut. Only deliver uses this.
 	holds     map[uint64]uint64 // A recovery collects lookup counts here. Only deliver uses this.
 	heard     time.Time         // deliver records the time of the last message here.
 
@@ -106,6 +107,9 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 		c.responder.raw.c.NoteSilence(silence)
 		c.responder.abandoned = !c.final
 		c.responder.end()
+	}
+	if c.unmounted {
+		syncAfterUnmount(f)
 	}
 	if errors.Is(err, atoll.ErrInvalid) {
 		return err
@@ -298,7 +302,7 @@ func (c *remote) control(p []byte) error {
 	case m.Kind == kindCheckpoint:
 		c.checkpoint(m.Dirty)
 	case m.Kind == kindBye:
-		c.final = true
+		c.final, c.unmounted = true, m.Uncached
 		if m.Uncached {
 			c.responder.raw.c.ReleaseLeases()
 		}

@@ -57,6 +57,24 @@ func mountDevice(dir string, o Options, maxRead int) (int, error) {
 		}
 		return dev, err
 	}
+	name := cmp.Or(o.Name, "atoll")
+	var noBlockDevice error
+	if wantsBlockDevice(o) {
+		dev, err := mountAsRoot(o, maxRead, func(flags uintptr, data string) error { return mountBlock(name, dir, flags, data) })
+		if err == nil {
+			return dev, nil
+		}
+		noBlockDevice = err
+	}
+	dev, err := mountAsRoot(o, maxRead, func(flags uintptr, data string) error { return unix.Mount(name, dir, kernelType, flags, data) })
+	if err == nil && noBlockDevice != nil {
+		o.Log.Warn("mounted without a loop device; the kernel does not pass on sync and umount", "err", noBlockDevice)
+	}
+	return dev, err
+}
+
+// mountAsRoot opens a device, and passes its flags and options to mount.
+func mountAsRoot(o Options, maxRead int, mount func(flags uintptr, data string) error) (int, error) {
 	dev, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return 0, cmp.Or(host.ExplainFUSE(host.FUSEDevice), err)
@@ -71,7 +89,7 @@ func mountDevice(dir string, o Options, maxRead int) (int, error) {
 	} else {
 		data += fmt.Sprintf(",group_id=%d", o.RemoteUser.GID)
 	}
-	if err := unix.Mount(cmp.Or(o.Name, "atoll"), dir, kernelType, flags, data); err != nil {
+	if err := mount(flags, data); err != nil {
 		return 0, errors.Join(err, unix.Close(dev))
 	}
 	return dev, nil
@@ -113,7 +131,7 @@ func mountAsUser(dir string, o Options, maxRead int) (int, error) {
 func unmount(dir string, flags int) error {
 	switch {
 	case os.Getuid() == 0:
-		return unix.Unmount(dir, flags)
+		return unmountAsRoot(dir, flags)
 	case find(dir) == nil:
 		return unix.EINVAL
 	case flags != 0:

@@ -16,6 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
 // busyTimeout is how long an unmount waits for a short-lived user, such as a probe.
@@ -84,7 +85,7 @@ func (v *volume) isOn(m *mount) bool {
 	case m == nil || m.root != "/":
 		return false
 	case v.shared():
-		return m.fsType == "fuse.atoll" && m.source == v.Name
+		return fuse.IsType(m.fsType) && m.source == v.Name
 	}
 	return v.DeviceID != 0 && m.device == v.DeviceID
 }
