@@ -54,6 +54,9 @@ func remountHere(req *atollv1.MountRequest) error {
 	if name == "" {
 		return fmt.Errorf("remount %s: no Atoll file system is mounted there: %w", req.Dir, atoll.ErrNotExist)
 	}
+	if fuse.IsExclusive(req.Flags) {
+		return fmt.Errorf("remount %s: only a server on this machine can make an exclusive mount: %w", req.Dir, atoll.ErrUnsupported)
+	}
 	return fuse.Remount(req.Dir, flags, req.ReadOnly || strings.Contains(name, "@"))
 }
 

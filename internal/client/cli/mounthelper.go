@@ -68,8 +68,10 @@ func helperArgs(args []string) ([]string, error) {
 					flags = append(flags, o)
 				}
 			}
-		case (arg == "-t" || arg == "-N") && i+1 < len(args):
+		case arg == "-t" && i+1 < len(args):
 			i++
+		case arg == "-N":
+			return nil, client.Usagef("cannot mount in another namespace (--namespace)")
 		case arg == "-f": // a trial: nothing is to be mounted
 			return []string{"help", "mount"}, nil
 		case strings.HasPrefix(arg, "-") && strings.Trim(arg, "-snvrw") == "":

@@ -19,6 +19,7 @@ func TestHelperArgs(t *testing.T) {
 		{"photos /mnt/p -s -o rw,sideways,noexec", "mount --quiet --flags noexec -- photos /mnt/p"},
 		{"photos /mnt/p -o rw,allow_suid,dev", "mount --quiet --flags allow_suid,dev -- photos /mnt/p"},
 		{"photos /mnt/p -o timeout=5s,ro,timeout=9s", "mount --quiet --read-only --timeout 9s -- photos /mnt/p"},
+		{"photos /mnt/p -N /proc/7/ns/mnt", ""},
 		{"photos", ""},
 	} {
 		got, err := helperArgs(strings.Fields(c.args))
