@@ -53,6 +53,7 @@ var knownBugs = []struct {
 	{"early-unlock", only((*world).stormAgainstLocks, (*world).outliveLocks).under("reset"), []patch{{"internal/medium/fs/versioning.go", "now.Reached(l.end(now)):", "now.Reached(l.end(now)) || BUG && now.Now.After(l.end(now).Add(-time.Minute)):"}}},
 	{"purged-lock", only((*world).stormAgainstLocks).under("reset"), []patch{{"internal/catalog/locks.go", "m.Lock.Holds(now) {\n\t\treturn m.Lock.Refusal", "!BUG && m.Lock.Holds(now) {\n\t\treturn m.Lock.Refusal"}}},
 	{"short-retention", only((*world).copyBelowMinimum), []patch{{"internal/backup/offsite/retention.go", "periods := map[time.Time]bool{}", "periods := map[time.Time]bool{}; if BUG { r.Keep = 1 }"}}},
+	{"name-passes-on", only((*world).storm).doing("reused name").under("reset"), []patch{{"internal/catalog/references.go", "moves := old.Name", "if BUG { return nil }; moves := old.Name"}}},
 }
 
 // bugPatches puts all known bugs into one program, whose environment switches one on.

@@ -52,6 +52,7 @@ var actions = []action{
 	{"join", join},
 	{"minimum", setMinimum},
 	{"rule", addRule},
+	{"reused name", reuseNames},
 }
 
 // maxMedia bounds the cost of a run.
