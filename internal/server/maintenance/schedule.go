@@ -32,26 +32,9 @@ func due(rules []settings.Rule, last map[string]time.Time, now time.Time) []sett
 }
 
 // surplus lists the numbers of the versions that no rule keeps any more. The input may be in any order.
-// A rule gets a second version in a period after a retry, or if its schedule is ended and set again. That takes
-// no slot: the period's first and last versions both stay. A period that a wrong clock has dated takes none either.
 func surplus(rules []settings.Rule, versions []*atollv1.Version, now clock.Reading) []uint64 {
-	versions = slices.Clone(versions)
-	slices.SortFunc(versions, func(a, b *atollv1.Version) int { return cmp.Compare(b.Number, a.Number) })
-	kept, wrong := map[uint64]bool{}, misdated(versions, now.Now)
-	for _, r := range rules {
-		slots := r.Keep + now.ExtraPeriods()
-		var last time.Time // This period has taken the last slot.
-		for _, p := range byPeriod(r, versions) {
-			resumed := !last.IsZero() && p.begins.Equal(last) // Only misdated versions lie between.
-			if slots == 0 && !resumed {
-				break
-			}
-			kept[p.numbers[0]], kept[p.numbers[len(p.numbers)-1]] = true, true
-			if !resumed && slices.ContainsFunc(p.numbers, func(n uint64) bool { return !wrong[n] }) {
-				slots, last = slots-1, p.begins
-			}
-		}
-	}
+	versions = newestFirst(versions)
+	kept := keptBy(rules, versions, now)
 	var out []uint64
 	for _, v := range versions {
 		if v.Properties[PropMadeBy] != "" && !kept[v.Number] && !v.Protected {
@@ -59,6 +42,44 @@ func surplus(rules []settings.Rule, versions []*atollv1.Version, now clock.Readi
 		}
 	}
 	return out
+}
+
+func newestFirst(versions []*atollv1.Version) []*atollv1.Version {
+	return slices.SortedFunc(slices.Values(versions), func(a, b *atollv1.Version) int { return cmp.Compare(b.Number, a.Number) })
+}
+
+// keptBy returns the numbers of the versions, given the newest first, that rules keep.
+//
+// A rule keeps the versions that were made for it. It gets a second one in a period after a retry, or if its schedule is
+// ended and set again. That takes no slot: the period's first and last versions both stay. It also keeps each period's
+// first scheduled version, whichever rule that was made for, so that a changed schedule takes over the history.
+func keptBy(rules []settings.Rule, versions []*atollv1.Version, now clock.Reading) map[uint64]bool {
+	kept, wrong := map[uint64]bool{}, misdated(versions, now.Now)
+	for _, r := range rules {
+		slots := r.Keep + now.ExtraPeriods()
+		for _, p := range inSlots(byPeriod(r, versions, true), slots, wrong) {
+			kept[p.first()], kept[p.numbers[0]] = true, true
+		}
+		for _, p := range inSlots(byPeriod(r, versions, false), slots, wrong) {
+			kept[p.first()] = true
+		}
+	}
+	return kept
+}
+
+// inSlots returns the newest periods that fill so many slots. A period that a wrong clock has dated takes none.
+func inSlots(periods []periodVersions, slots int, wrong map[uint64]bool) []periodVersions {
+	var last time.Time // This period has taken the last slot.
+	for i, p := range periods {
+		resumed := !last.IsZero() && p.begins.Equal(last) // Only misdated versions lie between.
+		if slots == 0 && !resumed {
+			return periods[:i]
+		}
+		if !resumed && slices.ContainsFunc(p.numbers, func(n uint64) bool { return !wrong[n] }) {
+			slots, last = slots-1, p.begins
+		}
+	}
+	return periods
 }
 
 // misdated returns the numbers of the scheduled versions, given the newest first, whose time cannot be right.
@@ -81,18 +102,23 @@ type periodVersions struct {
 	numbers []uint64
 }
 
-// byPeriod groups the numbers of a rule's successive versions by their periods. A version of an older release
-// has no time, and counts as a period.
-func byPeriod(r settings.Rule, versions []*atollv1.Version) (periods []periodVersions) {
+func (p periodVersions) first() uint64 { return p.numbers[len(p.numbers)-1] }
+
+// byPeriod groups the numbers of successive scheduled versions by a rule's periods: of the rule's own, or of all. A version
+// of an older release lacks the time when it was due. It counts as a period among the rule's own, and else by its creation.
+func byPeriod(r settings.Rule, versions []*atollv1.Version, own bool) (periods []periodVersions) {
 	var previous time.Time
 	for _, v := range versions {
-		if !slices.Contains(strings.Split(v.Properties[PropMadeBy], ","), r.Name) {
+		madeBy := v.Properties[PropMadeBy]
+		if madeBy == "" || own && !slices.Contains(strings.Split(madeBy, ","), r.Name) {
 			continue
 		}
 		var period time.Time
 		dueAt, err := time.Parse(time.RFC3339, v.Properties[propDueAt])
 		if err == nil {
 			period = r.Period(dueAt)
+		} else if !own {
+			period = r.Period(v.Time.AsTime())
 		}
 		if period.IsZero() || !period.Equal(previous) {
 			periods = append(periods, periodVersions{begins: period})
