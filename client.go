@@ -230,7 +230,8 @@ func (c *Client) List(ctx context.Context) iter.Seq2[VolumeInfo, error] {
 }
 
 // Resize changes the size of a volume. To make one smaller shrink must be set;
-// what lies beyond the new end is then lost, but for the versions.
+// what lies beyond the new end is then lost, but for the versions. Under a client
+// that has written, a shrink needs a confirmation, as Restore does.
 func (c *Client) Resize(ctx context.Context, name string, size int64, shrink bool) (VolumeInfo, error) {
 	resp, err := c.api.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: name, SizeBytes: size, Shrink: shrink})
 	if err != nil {

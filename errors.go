@@ -1,6 +1,8 @@
 package atoll
 
 import (
+	"context"
+
 	"github.com/atollstore/atoll/internal/api"
 	kinds "github.com/atollstore/atoll/internal/base/atoll"
 )
@@ -39,7 +41,12 @@ var (
 	ErrTooLarge = kinds.ErrTooLarge
 	// ErrUnsupported: a known thing that this server does not offer.
 	ErrUnsupported = kinds.ErrUnsupported
+	// ErrUnconfirmed: the call would destroy what the error says, and needs a context from Confirmed. It is an ErrInvalid.
+	ErrUnconfirmed = api.ErrUnconfirmed
 )
+
+// Confirmed returns a context whose calls go ahead although they would fail with ErrUnconfirmed.
+func Confirmed(ctx context.Context) context.Context { return api.Confirmed(ctx) }
 
 // Hint returns the server's advice on what to do about an error, or "".
 func Hint(err error) string { return api.Hint(err) }

@@ -136,7 +136,8 @@ func (c *Client) LockVersion(ctx context.Context, name string, until time.Time) 
 
 // Restore takes the working state of a volume back to a version, given as
 // NAME@VERSION, in an instant. Later versions stay. What was written since the
-// last version is lost; Backup keeps it.
+// last version is lost; Backup keeps it. While an open Volume or another NBD client
+// has written, it fails with ErrUnconfirmed. If it is Confirmed, their later calls fail.
 func (c *Client) Restore(ctx context.Context, name string) error {
 	_, err := c.api.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: name})
 	return err

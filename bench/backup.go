@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
@@ -17,7 +18,7 @@ const (
 	around    = 150 * time.Millisecond // after a call, in which stalls count as its own
 )
 
-// backup measures backup, clone and restore of a small and a large volume under
+// backup measures restore of a small and a large volume, and backup and clone under
 // random writes: how long the call takes, and the longest write meanwhile. In
 // writeback there is more to do, because what was acknowledged from memory has
 // to become durable with the version.
@@ -83,6 +84,15 @@ func (b *versionsBench) backupOf(ctx context.Context, c *cluster, text string, e
 			}
 		}
 	}
+	for _, name := range []string{"writethrough", "writeback"} { // A restore fails the clients, so it comes last.
+		for i := range calls {
+			start := time.Now()
+			if err := (loaded{c: c, name: name}).call(api.Confirmed(ctx), "restore", i); err != nil {
+				return err
+			}
+			b.table.add(text+" "+name+": restore", "ms", goal{most: 20}, ms(time.Since(start)))
+		}
+	}
 	return nil
 }
 
@@ -133,7 +143,7 @@ func (b *versionsBench) callsUnderLoad(ctx context.Context, t loaded, text strin
 	l := startLoad(ctx, t.disk, t.e, loadDepth)
 	err := retry.Sleep(ctx, 500*time.Millisecond)
 	text += " " + t.name
-	for _, kind := range []string{"none", "backup", "clone", "restore"} {
+	for _, kind := range []string{"none", "backup", "clone"} {
 		var took []float64
 		var longest time.Duration
 		for i := 0; i < calls && err == nil; i++ {

@@ -115,7 +115,10 @@ func consoleBucketRules(b *browser) {
 	b.click("New expiry rule…")
 	b.fill("Prefix", "tmp/")
 	b.fill("Days until objects are deleted", "2")
-	b.submit("Save")
+	owner.send("PUT", "/tmp/a", "text")
+	b.click("Save")
+	b.see("This would delete 1 object (4B)")
+	b.submit("Confirm")
 	b.see("Objects that begin with “tmp/” Delete after 2 days.")
 	owner.wantGet("?lifecycle", 200, "<ID>logs</ID>", "&lt;b&gt;&amp;/", "<Key>k</Key>", "<Days>30</Days>", "<Prefix>tmp/</Prefix>", "<Days>2</Days>")
 

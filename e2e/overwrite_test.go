@@ -31,4 +31,29 @@ func TestOverwriteNeedsTheVolumeAlone(t *testing.T) {
 	if checksum(t, back, 16<<20) != sum {
 		t.Error("the volume differs from the image")
 	}
+
+	other := filepath.Join(s.dir, "other.img")
+	image(t, other, 16<<20, 3)
+	s.refuses(0, "undo with: atoll restore disk@", "volume", "import", other, "disk", "--overwrite")
+	saved := s.versionNumbers("disk")
+	s.atoll("volume", "import", other, "disk", "--overwrite", "--discard")
+	if now := s.versionNumbers("disk"); now != saved {
+		t.Errorf("--discard has saved a version: %s after %s", now, saved)
+	}
+
+	if client, err = nbd.Dial(t.Context(), s.uri("disk"), nbd.DialOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	must(t, client.WriteAt(t.Context(), []byte("guest"), 0, false))
+	s.refuses(2, "--yes", "restore", "disk@"+saved)
+	s.atoll("restore", "disk@"+saved, "--force")
+	if client.WriteAt(t.Context(), []byte("guest"), 0, false) == nil {
+		t.Error("the client writes to the restored volume")
+	}
+	restored := filepath.Join(s.dir, "restored.img")
+	s.atoll("volume", "export", "disk", restored)
+	if checksum(t, restored, 16<<20) != sum {
+		t.Error("the saved version differs from the first image")
+	}
 }

@@ -172,9 +172,12 @@ func fullWithUnfinished(s *server, store string, fill func()) {
 }
 
 // awaitNewPeriod returns the interval of a retention rule whose present period has begun during the call.
-func awaitNewPeriod(t *testing.T) string {
+func awaitNewPeriod(t *testing.T) string { return awaitPeriodFrom(t, 60) }
+
+// awaitPeriodFrom is awaitNewPeriod for an interval of at least so many seconds.
+func awaitPeriodFrom(t *testing.T, shortest int64) string {
 	for start := time.Now().Unix() + 1; ; start++ {
-		for seconds := int64(60); seconds < 1e6; seconds++ {
+		for seconds := shortest; seconds < 3e7; seconds++ {
 			if start%seconds == 0 {
 				eventually(t, "the period begins", func() bool { return time.Now().Unix() >= start })
 				return fmt.Sprintf("every=%ds", seconds)
@@ -198,7 +201,7 @@ func fullByRetention(s *server, store string, fill func()) {
 		})
 	}
 	fill()
-	s.atoll("remote", "schedule", "vault", "data", "--keep", period+":1")
+	s.atoll("remote", "schedule", "vault", "data", "--keep", period+":1", "--yes")
 	eventually(s.t, "retention frees space", func() bool {
 		var stat unix.Statfs_t
 		must(s.t, unix.Statfs(store, &stat))

@@ -79,7 +79,8 @@ func (r *lockedRemote) outlastItsKey(meanwhile func()) {
 
 	// An administrator's password deletes no more than the store's key.
 	intrusion := s3test.NextSecond().Format(time.RFC3339)
-	r.atoll("remote", "rule", "rm", "nightly")
+	r.refuses(2, "run out", "remote", "rule", "set", "nightly", "vault", "--all", "--keep", "yearly=2")
+	r.atoll("remote", "rule", "rm", "nightly", "--yes")
 	r.atoll("remote", "forget", "vault", "disk", "--yes")
 	r.mentions("Object Lock keeps 12", "remote", "prune", "vault", "--purge-after", "0")
 	r.store.Destroy(r.t, r.config)

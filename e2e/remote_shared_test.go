@@ -93,8 +93,8 @@ func sharedRetention(production, drill *server, store string) {
 	production.atoll("schedule", "data", longRule(0))
 	copyNext := func(wantCopies int) {
 		t.Helper()
-		production.atoll("remote", "schedule", "vault", "data", "--keep", awaitNewPeriod(t)+":1")
-		production.atoll("schedule", "data", longRule(version))
+		production.atoll("remote", "schedule", "vault", "data", "--keep", awaitNewPeriod(t)+":1", "--yes")
+		production.atoll("schedule", "data", longRule(version), "--yes")
 		version++
 		eventually(t, "a scheduled copy, and the end of its task", func() bool {
 			return production.copyState("vault", "data").Version == version && !strings.Contains(production.atoll("task", "ls"), "copy data@")

@@ -364,7 +364,7 @@ func remoteRetention(s *server, dir, key string) {
 		t.Fatal(err)
 	}
 	s.writeVolume("data", 0, markedData(6, 2<<20))
-	s.atoll("schedule", "data", longRule(1))
+	s.atoll("schedule", "data", awaitPeriodFrom(t, 24*3600)+":1", "--yes")
 	eventually(t, "status shows the failure", func() bool {
 		return strings.Contains(s.atoll("status"), `the last copy of "data" to remote nightly failed`)
 	})
@@ -391,7 +391,7 @@ func remoteRetention(s *server, dir, key string) {
 	s.atoll("remote", "rm", "nightly")
 }
 
-// longRule is a schedule that takes a version immediately, since the rule is new, and keeps one. Its
+// longRule is a schedule that takes a version immediately, since the rule is new, and keeps one period. Its
 // interval is chosen so that no period ends within a day of now.
 func longRule(n int) string {
 	const day = 24 * 3600

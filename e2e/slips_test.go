@@ -28,7 +28,7 @@ func (s *server) declines(text string, args ...string) {
 	}
 }
 
-// Commands that could destroy something refuse, or ask at a terminal. Scripts get a warning and go on.
+// Commands that could destroy something refuse, or ask at a terminal.
 func TestSlipsAreCaught(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -67,11 +67,12 @@ func TestSlipsAreCaught(t *testing.T) {
 	s.atoll("rm", "old", "--now", "--yes")
 	set = append(set, "--keep-deleted", "1s")
 	eventually(t, "the dry run lists the copy", func() bool { return strings.Contains(s.atoll(append(set, "-n")...), "would delete old@1") })
-	s.declines("will delete old@1", set...)
+	s.declines("old@1", set...)
+	s.refuses(2, "--yes", set...)
 	if rules := s.atoll("remote", "rule", "ls"); strings.Contains(rules, "deleted media") {
 		t.Errorf("the rule was changed:\n%s", rules)
 	}
-	s.refuses(0, "will delete old@1", set...)
+	s.refuses(0, "old@1", append(set, "--yes")...)
 
 	t.Log("a disk that is not mounted")
 	disk := tempDir(t)

@@ -23,6 +23,8 @@ type auditTrail struct {
 	calls   []Call
 }
 
+func (*auditTrail) LossOf(context.Context, any) (*Loss, error) { return nil, nil }
+
 func (a *auditTrail) Authorize(context.Context, Caller, any) error { return a.refusal }
 func (a *auditTrail) Conceal(context.Context, Caller, any) error   { return nil }
 func (a *auditTrail) Noted(_ context.Context, c Call)              { a.calls = append(a.calls, c) }

@@ -98,6 +98,8 @@ type Rights interface {
 	// Authorize is ErrDenied for a request that a caller may not make. It gives a
 	// request that leaves the owner out the caller's name.
 	Authorize(ctx context.Context, who Caller, request any) error
+	// LossOf returns what an authorized request would destroy besides its stated purpose, or nil.
+	LossOf(ctx context.Context, request any) (*Loss, error)
 	// Conceal takes out of an answer what its caller may not see, and fits addresses to the caller.
 	Conceal(ctx context.Context, who Caller, response any) error
 }

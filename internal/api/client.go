@@ -231,7 +231,7 @@ func (i clientInterceptor) header(ctx context.Context, h http.Header) {
 }
 
 func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
-	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+	return confirming(func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		if err := i.c.checkTarget(req.Spec().Procedure); err != nil {
 			return nil, err
 		}
@@ -246,7 +246,7 @@ func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		i.c.observe(resp)
 		return resp, nil
-	}
+	})
 }
 
 // received is an error of a call as its caller sees it.

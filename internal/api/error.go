@@ -79,6 +79,9 @@ func Hint(err error) string {
 
 // KindName returns the API's name of err's kind, "INTERNAL" when it has none.
 func KindName(err error) string {
+	if errors.Is(err, ErrUnconfirmed) {
+		return "UNCONFIRMED"
+	}
 	for _, k := range kinds {
 		if errors.Is(err, k.err) {
 			return k.name
@@ -121,8 +124,12 @@ func toConnect(err error) error {
 			code = k.code
 		}
 	}
+	detail := &atollv1.ErrorDetail{Code: name, Hint: Hint(err)}
+	if loss, ok := errors.AsType[*Loss](err); ok {
+		code, detail.Loss, detail.LossItems = connect.CodeFailedPrecondition, loss.Summary, loss.Items
+	}
 	ce := connect.NewError(code, errors.New(err.Error()))
-	if d, derr := connect.NewErrorDetail(&atollv1.ErrorDetail{Code: name, Hint: Hint(err)}); derr == nil {
+	if d, derr := connect.NewErrorDetail(detail); derr == nil {
 		ce.AddDetail(d)
 	}
 	return ce
@@ -139,6 +146,9 @@ func fromConnect(err error) error {
 	for _, d := range ce.Details() {
 		if v, verr := d.Value(); verr == nil {
 			if ed, ok := v.(*atollv1.ErrorDetail); ok {
+				if ed.Loss != "" {
+					return WithHint(&Loss{Summary: ed.Loss, Items: ed.LossItems}, ed.Hint)
+				}
 				hint = ed.Hint
 				base = cmp.Or(KindByName(ed.Code), base)
 			}

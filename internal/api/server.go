@@ -42,6 +42,7 @@ type Backend interface {
 	Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error)
 	CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error)
 	LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
+	FailWriters(ctx context.Context, req *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
 	SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
@@ -357,6 +358,7 @@ func (i serverInterceptor) begin(ctx context.Context, s connect.Spec, h http.Hea
 	if h.Get(headerForwarded) != "" {
 		ctx = Forwarding(ctx)
 	}
+	ctx = context.WithValue(ctx, confirmationKey{}, confirmation{always: h.Get(headerConfirm) == "true"})
 	limit := limitOf(s.Procedure)
 	if asked := clientTimeout(h); asked > 0 && s.StreamType == connect.StreamTypeUnary { // A stream also waits for its reader.
 		limit = min(limit, asked)
@@ -375,6 +377,9 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
 			audit.Refused(ctx, err)
+			return nil, i.failure(err)
+		}
+		if err := requireConfirmation(ctx, i.rights, req.Any()); err != nil {
 			return nil, i.failure(err)
 		}
 		var resp connect.AnyResponse

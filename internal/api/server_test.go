@@ -25,6 +25,8 @@ func (*fakeBackend) Noted(context.Context, Call) {}
 
 func (*fakeBackend) Authorize(context.Context, Caller, any) error { return nil }
 
+func (*fakeBackend) LossOf(context.Context, any) (*Loss, error) { return nil, nil }
+
 func (*fakeBackend) Conceal(context.Context, Caller, any) error { return nil }
 
 func (f *fakeBackend) Healthy() error { return nil }

@@ -198,6 +198,15 @@ func TestReplacedDataLeavesEvents(t *testing.T) {
 
 			overwriteDatabase(t, at, name)
 			want("overwrite database by an import", name)
+
+			overwriteDatabase(t, at, name)
+			list, err := at.control.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: name})
+			clienttest.NoError(t, err)
+			saved := list.Versions[len(list.Versions)-1]
+			if saved.Memo != "before an import" {
+				t.Errorf("the overwritten keys were not saved: %v", list)
+			}
+			succeeds(t)(at.control.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: fmt.Sprint(name, "@", saved.Number)}))
 		}
 	})
 }

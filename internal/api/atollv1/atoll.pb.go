@@ -5,7 +5,9 @@
 //        http://127.0.0.1:7400/atoll.v1.ClusterService/GetStatus
 //
 // Sizes are bytes. Times are RFC 3339 in JSON. Errors carry a Connect code and
-// an ErrorDetail with Atoll's own kind and a hint on what to do.
+// an ErrorDetail with Atoll's own kind and a hint on what to do. A call that
+// would destroy something besides its stated purpose fails as UNCONFIRMED, and
+// says what. It goes ahead with the header Atoll-Confirm: true.
 //
 // Who calls shows root's token (Authorization: Bearer) or a user's name and
 // password (Basic). Users may do what they like with what they own; what else
@@ -915,8 +917,10 @@ func (x *EncryptVolumeRequest) GetName() string {
 
 type ErrorDetail struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"` // for instance NOT_EXIST
-	Hint          string                 `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"` // what to do
+	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`                            // for instance NOT_EXIST
+	Hint          string                 `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"`                            // what to do
+	Loss          string                 `protobuf:"bytes,3,opt,name=loss,proto3" json:"loss,omitempty"`                            // with UNCONFIRMED: what the call would do, such as "permanently delete 3 copies"
+	LossItems     []string               `protobuf:"bytes,4,rep,name=loss_items,json=lossItems,proto3" json:"loss_items,omitempty"` // what would go, or the first of it, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -963,6 +967,20 @@ func (x *ErrorDetail) GetHint() string {
 		return x.Hint
 	}
 	return ""
+}
+
+func (x *ErrorDetail) GetLoss() string {
+	if x != nil {
+		return x.Loss
+	}
+	return ""
+}
+
+func (x *ErrorDetail) GetLossItems() []string {
+	if x != nil {
+		return x.LossItems
+	}
+	return nil
 }
 
 type GetStatusRequest struct {
@@ -8194,6 +8212,102 @@ func (x *ResizeVolumeRequest) GetShrink() bool {
 	return false
 }
 
+type FailWritersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailWritersRequest) Reset() {
+	*x = FailWritersRequest{}
+	mi := &file_atoll_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailWritersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailWritersRequest) ProtoMessage() {}
+
+func (x *FailWritersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailWritersRequest.ProtoReflect.Descriptor instead.
+func (*FailWritersRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{122}
+}
+
+func (x *FailWritersRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FailWritersRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type FailWritersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Writers       []string               `protobuf:"bytes,1,rep,name=writers,proto3" json:"writers,omitempty"` // the connections that had written, in words
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailWritersResponse) Reset() {
+	*x = FailWritersResponse{}
+	mi := &file_atoll_proto_msgTypes[123]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailWritersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailWritersResponse) ProtoMessage() {}
+
+func (x *FailWritersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[123]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailWritersResponse.ProtoReflect.Descriptor instead.
+func (*FailWritersResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{123}
+}
+
+func (x *FailWritersResponse) GetWriters() []string {
+	if x != nil {
+		return x.Writers
+	}
+	return nil
+}
+
 type DeleteVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -8206,7 +8320,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8218,7 +8332,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8231,7 +8345,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -8273,7 +8387,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8285,7 +8399,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8298,7 +8412,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -8333,7 +8447,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8345,7 +8459,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8358,7 +8472,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -8397,7 +8511,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8409,7 +8523,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8536,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -8503,7 +8617,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8515,7 +8629,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8528,7 +8642,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -8691,7 +8805,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8703,7 +8817,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8716,7 +8830,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -8763,7 +8877,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8775,7 +8889,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8902,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -8810,7 +8924,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8822,7 +8936,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8835,7 +8949,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -8867,7 +8981,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8879,7 +8993,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8892,7 +9006,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 type SettleGroupRequest struct {
@@ -8905,7 +9019,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8917,7 +9031,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8930,7 +9044,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -8960,7 +9074,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8972,7 +9086,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8985,7 +9099,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -9036,7 +9150,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9048,7 +9162,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9061,7 +9175,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -9115,7 +9229,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9127,7 +9241,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9140,7 +9254,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -9197,7 +9311,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9323,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9336,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -9264,7 +9378,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9276,7 +9390,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9289,7 +9403,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -9322,7 +9436,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9334,7 +9448,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9347,7 +9461,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -9367,7 +9481,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9379,7 +9493,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9392,7 +9506,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -9421,7 +9535,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9433,7 +9547,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9446,7 +9560,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -9491,7 +9605,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9503,7 +9617,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9516,7 +9630,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -9570,7 +9684,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9582,7 +9696,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9595,7 +9709,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -9615,7 +9729,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9627,7 +9741,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9640,7 +9754,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -9666,7 +9780,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9678,7 +9792,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9691,7 +9805,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -9714,7 +9828,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9726,7 +9840,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9739,7 +9853,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Child) GetName() string {
@@ -9791,7 +9905,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9917,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9930,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -9873,7 +9987,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9885,7 +9999,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9898,7 +10012,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -9940,7 +10054,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9952,7 +10066,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9965,7 +10079,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -10000,7 +10114,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10012,7 +10126,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10025,7 +10139,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -10062,7 +10176,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10074,7 +10188,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10087,7 +10201,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -10129,7 +10243,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10141,7 +10255,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10154,7 +10268,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -10185,13 +10299,14 @@ type BeginImportRequest struct {
 	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	SizeBytes     int64                  `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	InPlace       bool                   `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // keep no copy of the old data: an import that fails is not rolled back
+	Backup        bool                   `protobuf:"varint,6,opt,name=backup,proto3" json:"backup,omitempty"`                  // keep the present state as a version first, unless the volume is empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10203,7 +10318,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10216,7 +10331,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -10254,18 +10369,26 @@ func (x *BeginImportRequest) GetInPlace() bool {
 	return false
 }
 
+func (x *BeginImportRequest) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
+}
+
 type BeginImportResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ImportId      string                 `protobuf:"bytes,1,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
 	Export        string                 `protobuf:"bytes,2,opt,name=export,proto3" json:"export,omitempty"` // NBD export to write to, on the volume's primary
 	Urls          []string               `protobuf:"bytes,3,rep,name=urls,proto3" json:"urls,omitempty"`     // of that export
+	Saved         *Version               `protobuf:"bytes,4,opt,name=saved,proto3" json:"saved,omitempty"`   // the version that backup has made
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10277,7 +10400,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10290,7 +10413,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -10314,6 +10437,13 @@ func (x *BeginImportResponse) GetUrls() []string {
 	return nil
 }
 
+func (x *BeginImportResponse) GetSaved() *Version {
+	if x != nil {
+		return x.Saved
+	}
+	return nil
+}
+
 type CommitImportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ImportId      string                 `protobuf:"bytes,1,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
@@ -10328,7 +10458,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10340,7 +10470,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10353,7 +10483,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -10408,7 +10538,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10420,7 +10550,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10433,7 +10563,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -10458,7 +10588,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10470,7 +10600,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10483,7 +10613,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 type KeepImportRequest struct {
@@ -10496,7 +10626,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10508,7 +10638,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10521,7 +10651,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -10546,7 +10676,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10558,7 +10688,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10571,7 +10701,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 type Entry struct {
@@ -10600,7 +10730,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10612,7 +10742,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10625,7 +10755,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Entry) GetPath() string {
@@ -10758,7 +10888,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10770,7 +10900,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10783,7 +10913,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -10816,7 +10946,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10828,7 +10958,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10841,7 +10971,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -10859,7 +10989,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10871,7 +11001,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10884,7 +11014,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 type ListDirectoryRequest struct {
@@ -10899,7 +11029,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10911,7 +11041,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10924,7 +11054,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -10965,7 +11095,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10977,7 +11107,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10990,7 +11120,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -11017,7 +11147,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +11159,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11042,7 +11172,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -11071,7 +11201,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11083,7 +11213,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11096,7 +11226,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -11141,7 +11271,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11153,7 +11283,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11166,7 +11296,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Grant) GetPath() string {
@@ -11222,7 +11352,7 @@ type SetGrantRequest struct {
 
 func (x *SetGrantRequest) Reset() {
 	*x = SetGrantRequest{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11234,7 +11364,7 @@ func (x *SetGrantRequest) String() string {
 func (*SetGrantRequest) ProtoMessage() {}
 
 func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11247,7 +11377,7 @@ func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGrantRequest.ProtoReflect.Descriptor instead.
 func (*SetGrantRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *SetGrantRequest) GetPath() string {
@@ -11280,7 +11410,7 @@ type ListGrantsRequest struct {
 
 func (x *ListGrantsRequest) Reset() {
 	*x = ListGrantsRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11292,7 +11422,7 @@ func (x *ListGrantsRequest) String() string {
 func (*ListGrantsRequest) ProtoMessage() {}
 
 func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11305,7 +11435,7 @@ func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsRequest.ProtoReflect.Descriptor instead.
 func (*ListGrantsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *ListGrantsRequest) GetPath() string {
@@ -11324,7 +11454,7 @@ type ListGrantsResponse struct {
 
 func (x *ListGrantsResponse) Reset() {
 	*x = ListGrantsResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11336,7 +11466,7 @@ func (x *ListGrantsResponse) String() string {
 func (*ListGrantsResponse) ProtoMessage() {}
 
 func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11349,7 +11479,7 @@ func (x *ListGrantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsResponse.ProtoReflect.Descriptor instead.
 func (*ListGrantsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *ListGrantsResponse) GetGrants() []*Grant {
@@ -11369,7 +11499,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11381,7 +11511,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11394,7 +11524,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -11421,7 +11551,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11433,7 +11563,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11446,7 +11576,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -11478,7 +11608,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11490,7 +11620,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11503,7 +11633,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -11559,7 +11689,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11571,7 +11701,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11584,7 +11714,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -11619,7 +11749,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11631,7 +11761,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11644,7 +11774,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -11678,7 +11808,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11690,7 +11820,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11703,7 +11833,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -11730,7 +11860,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11742,7 +11872,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11755,7 +11885,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -11793,7 +11923,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +11935,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +11948,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -11923,7 +12053,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11935,7 +12065,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11948,7 +12078,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -11982,7 +12112,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11994,7 +12124,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12007,7 +12137,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -12034,7 +12164,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12046,7 +12176,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12059,7 +12189,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -12088,7 +12218,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12100,7 +12230,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12113,7 +12243,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -12155,7 +12285,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12167,7 +12297,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12180,7 +12310,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -12215,7 +12345,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12227,7 +12357,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12240,7 +12370,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -12282,7 +12412,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12294,7 +12424,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12307,7 +12437,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *User) GetName() string {
@@ -12391,7 +12521,7 @@ type SignOnAccount struct {
 
 func (x *SignOnAccount) Reset() {
 	*x = SignOnAccount{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12403,7 +12533,7 @@ func (x *SignOnAccount) String() string {
 func (*SignOnAccount) ProtoMessage() {}
 
 func (x *SignOnAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12416,7 +12546,7 @@ func (x *SignOnAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOnAccount.ProtoReflect.Descriptor instead.
 func (*SignOnAccount) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *SignOnAccount) GetIssuer() string {
@@ -12464,7 +12594,7 @@ type IdentityProvider struct {
 
 func (x *IdentityProvider) Reset() {
 	*x = IdentityProvider{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12476,7 +12606,7 @@ func (x *IdentityProvider) String() string {
 func (*IdentityProvider) ProtoMessage() {}
 
 func (x *IdentityProvider) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12489,7 +12619,7 @@ func (x *IdentityProvider) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityProvider.ProtoReflect.Descriptor instead.
 func (*IdentityProvider) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *IdentityProvider) GetIssuer() string {
@@ -12612,7 +12742,7 @@ type GetIdentityProviderRequest struct {
 
 func (x *GetIdentityProviderRequest) Reset() {
 	*x = GetIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12624,7 +12754,7 @@ func (x *GetIdentityProviderRequest) String() string {
 func (*GetIdentityProviderRequest) ProtoMessage() {}
 
 func (x *GetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12637,7 +12767,7 @@ func (x *GetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*GetIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 type SetIdentityProviderRequest struct {
@@ -12650,7 +12780,7 @@ type SetIdentityProviderRequest struct {
 
 func (x *SetIdentityProviderRequest) Reset() {
 	*x = SetIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12662,7 +12792,7 @@ func (x *SetIdentityProviderRequest) String() string {
 func (*SetIdentityProviderRequest) ProtoMessage() {}
 
 func (x *SetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12675,7 +12805,7 @@ func (x *SetIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*SetIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *SetIdentityProviderRequest) GetProvider() *IdentityProvider {
@@ -12700,7 +12830,7 @@ type RemoveIdentityProviderRequest struct {
 
 func (x *RemoveIdentityProviderRequest) Reset() {
 	*x = RemoveIdentityProviderRequest{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12712,7 +12842,7 @@ func (x *RemoveIdentityProviderRequest) String() string {
 func (*RemoveIdentityProviderRequest) ProtoMessage() {}
 
 func (x *RemoveIdentityProviderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12725,7 +12855,7 @@ func (x *RemoveIdentityProviderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdentityProviderRequest.ProtoReflect.Descriptor instead.
 func (*RemoveIdentityProviderRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 type RemoveIdentityProviderResponse struct {
@@ -12736,7 +12866,7 @@ type RemoveIdentityProviderResponse struct {
 
 func (x *RemoveIdentityProviderResponse) Reset() {
 	*x = RemoveIdentityProviderResponse{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12748,7 +12878,7 @@ func (x *RemoveIdentityProviderResponse) String() string {
 func (*RemoveIdentityProviderResponse) ProtoMessage() {}
 
 func (x *RemoveIdentityProviderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12761,7 +12891,7 @@ func (x *RemoveIdentityProviderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdentityProviderResponse.ProtoReflect.Descriptor instead.
 func (*RemoveIdentityProviderResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 type EndLoginsRequest struct {
@@ -12775,7 +12905,7 @@ type EndLoginsRequest struct {
 
 func (x *EndLoginsRequest) Reset() {
 	*x = EndLoginsRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12787,7 +12917,7 @@ func (x *EndLoginsRequest) String() string {
 func (*EndLoginsRequest) ProtoMessage() {}
 
 func (x *EndLoginsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12800,7 +12930,7 @@ func (x *EndLoginsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLoginsRequest.ProtoReflect.Descriptor instead.
 func (*EndLoginsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *EndLoginsRequest) GetUser() string {
@@ -12825,7 +12955,7 @@ type EndLoginsResponse struct {
 
 func (x *EndLoginsResponse) Reset() {
 	*x = EndLoginsResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12837,7 +12967,7 @@ func (x *EndLoginsResponse) String() string {
 func (*EndLoginsResponse) ProtoMessage() {}
 
 func (x *EndLoginsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12850,7 +12980,7 @@ func (x *EndLoginsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLoginsResponse.ProtoReflect.Descriptor instead.
 func (*EndLoginsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 type CreateUserRequest struct {
@@ -12868,7 +12998,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12880,7 +13010,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12893,7 +13023,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -12953,7 +13083,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12965,7 +13095,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12978,7 +13108,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 type ListUsersResponse struct {
@@ -12990,7 +13120,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13002,7 +13132,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13015,7 +13145,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -13037,7 +13167,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13049,7 +13179,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13062,7 +13192,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -13103,7 +13233,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13115,7 +13245,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13128,7 +13258,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -13155,7 +13285,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13167,7 +13297,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13180,7 +13310,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -13209,7 +13339,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13221,7 +13351,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13234,7 +13364,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -13274,7 +13404,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13286,7 +13416,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13299,7 +13429,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -13317,7 +13447,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13329,7 +13459,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13342,7 +13472,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 type Task struct {
@@ -13365,7 +13495,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13377,7 +13507,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13390,7 +13520,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Task) GetId() string {
@@ -13486,7 +13616,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13498,7 +13628,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13511,7 +13641,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -13530,7 +13660,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13542,7 +13672,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13555,7 +13685,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -13574,7 +13704,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13586,7 +13716,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13599,7 +13729,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -13618,7 +13748,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13630,7 +13760,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13643,7 +13773,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -13679,7 +13809,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13691,7 +13821,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13704,7 +13834,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Remote) GetName() string {
@@ -13857,7 +13987,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13869,7 +13999,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13882,7 +14012,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -14003,7 +14133,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14015,7 +14145,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14028,7 +14158,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -14088,7 +14218,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14100,7 +14230,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14113,7 +14243,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Copy) GetId() string {
@@ -14273,7 +14403,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14285,7 +14415,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14298,7 +14428,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -14370,7 +14500,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14382,7 +14512,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14395,7 +14525,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -14450,7 +14580,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14462,7 +14592,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14475,7 +14605,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -14544,7 +14674,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14556,7 +14686,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14569,7 +14699,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -14596,7 +14726,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14608,7 +14738,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14621,7 +14751,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -14646,7 +14776,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14658,7 +14788,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14671,7 +14801,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 type ListRemotesRequest struct {
@@ -14682,7 +14812,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14694,7 +14824,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14707,7 +14837,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 type ListRemotesResponse struct {
@@ -14721,7 +14851,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14733,7 +14863,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14746,7 +14876,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -14780,7 +14910,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14792,7 +14922,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14805,7 +14935,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -14832,7 +14962,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14844,7 +14974,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14857,7 +14987,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -14882,7 +15012,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14894,7 +15024,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14907,7 +15037,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 type CopyToRemoteRequest struct {
@@ -14921,7 +15051,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14933,7 +15063,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14946,7 +15076,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -14983,7 +15113,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14995,7 +15125,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15008,7 +15138,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -15071,7 +15201,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15083,7 +15213,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15096,7 +15226,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -15222,7 +15352,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15234,7 +15364,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15247,7 +15377,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -15282,7 +15412,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15294,7 +15424,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15307,7 +15437,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -15390,7 +15520,7 @@ type ListExpiringCopiesRequest struct {
 
 func (x *ListExpiringCopiesRequest) Reset() {
 	*x = ListExpiringCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15402,7 +15532,7 @@ func (x *ListExpiringCopiesRequest) String() string {
 func (*ListExpiringCopiesRequest) ProtoMessage() {}
 
 func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15415,7 +15545,7 @@ func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
@@ -15442,7 +15572,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15454,7 +15584,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15467,7 +15597,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -15495,7 +15625,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15507,7 +15637,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15520,7 +15650,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -15553,7 +15683,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15565,7 +15695,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15578,7 +15708,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -15596,7 +15726,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15608,7 +15738,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15621,7 +15751,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 type ListRemoteRulesRequest struct {
@@ -15632,7 +15762,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15644,7 +15774,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15657,7 +15787,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 type ListRemoteRulesResponse struct {
@@ -15670,7 +15800,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15682,7 +15812,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15695,7 +15825,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -15722,7 +15852,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15734,7 +15864,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15747,7 +15877,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -15775,7 +15905,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15787,7 +15917,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15800,7 +15930,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -15838,7 +15968,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15850,7 +15980,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15863,7 +15993,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -15914,7 +16044,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15926,7 +16056,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15939,7 +16069,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -15992,7 +16122,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16004,7 +16134,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16017,7 +16147,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -16072,7 +16202,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16084,7 +16214,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16097,7 +16227,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -16126,7 +16256,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16138,7 +16268,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16151,7 +16281,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -16203,7 +16333,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16215,7 +16345,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16228,7 +16358,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -16335,7 +16465,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16477,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16360,7 +16490,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -16414,7 +16544,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16426,7 +16556,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16439,7 +16569,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *MountRequest) GetName() string {
@@ -16497,7 +16627,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16509,7 +16639,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16522,7 +16652,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *MountInfo) GetName() string {
@@ -16570,7 +16700,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16582,7 +16712,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16595,7 +16725,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -16620,7 +16750,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16632,7 +16762,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16645,7 +16775,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 type ListMountsRequest struct {
@@ -16656,7 +16786,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16668,7 +16798,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16681,7 +16811,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 type ListMountsResponse struct {
@@ -16693,7 +16823,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16705,7 +16835,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16718,7 +16848,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -16737,7 +16867,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16749,7 +16879,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16762,7 +16892,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -16784,7 +16914,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16796,7 +16926,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16809,7 +16939,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -16860,7 +16990,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16872,7 +17002,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16885,7 +17015,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -16982,7 +17112,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16994,7 +17124,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17007,7 +17137,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -17033,7 +17163,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17045,7 +17175,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17058,7 +17188,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -17077,7 +17207,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17089,7 +17219,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17102,7 +17232,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -17120,7 +17250,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17132,7 +17262,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17145,7 +17275,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -17166,7 +17296,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17178,7 +17308,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17191,7 +17321,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -17267,7 +17397,7 @@ type GetPermissionsRequest struct {
 
 func (x *GetPermissionsRequest) Reset() {
 	*x = GetPermissionsRequest{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17279,7 +17409,7 @@ func (x *GetPermissionsRequest) String() string {
 func (*GetPermissionsRequest) ProtoMessage() {}
 
 func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17292,7 +17422,7 @@ func (x *GetPermissionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPermissionsRequest.ProtoReflect.Descriptor instead.
 func (*GetPermissionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *GetPermissionsRequest) GetCalls() []string {
@@ -17320,7 +17450,7 @@ type GetPermissionsResponse struct {
 
 func (x *GetPermissionsResponse) Reset() {
 	*x = GetPermissionsResponse{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17332,7 +17462,7 @@ func (x *GetPermissionsResponse) String() string {
 func (*GetPermissionsResponse) ProtoMessage() {}
 
 func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17345,7 +17475,7 @@ func (x *GetPermissionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPermissionsResponse.ProtoReflect.Descriptor instead.
 func (*GetPermissionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *GetPermissionsResponse) GetMedia() []*Permissions {
@@ -17385,7 +17515,7 @@ type Permissions struct {
 
 func (x *Permissions) Reset() {
 	*x = Permissions{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17397,7 +17527,7 @@ func (x *Permissions) String() string {
 func (*Permissions) ProtoMessage() {}
 
 func (x *Permissions) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17410,7 +17540,7 @@ func (x *Permissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permissions.ProtoReflect.Descriptor instead.
 func (*Permissions) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *Permissions) GetId() string {
@@ -17464,7 +17594,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17476,7 +17606,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17489,7 +17619,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -17515,7 +17645,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17527,7 +17657,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17540,7 +17670,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -17606,7 +17736,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17618,7 +17748,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17631,7 +17761,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -17727,7 +17857,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17739,7 +17869,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17752,7 +17882,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -17773,7 +17903,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17785,7 +17915,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17798,7 +17928,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -17838,7 +17968,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17850,7 +17980,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17863,7 +17993,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *Client) GetProtocol() string {
@@ -17947,7 +18077,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17959,7 +18089,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17972,7 +18102,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *Mirror) GetName() string {
@@ -18109,7 +18239,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18121,7 +18251,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18134,7 +18264,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -18195,7 +18325,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18207,7 +18337,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18220,7 +18350,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -18239,7 +18369,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18251,7 +18381,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18264,7 +18394,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -18284,7 +18414,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18296,7 +18426,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18309,7 +18439,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -18337,7 +18467,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18349,7 +18479,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18362,7 +18492,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -18396,7 +18526,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18408,7 +18538,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18421,7 +18551,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -18447,7 +18577,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18459,7 +18589,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18472,7 +18602,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -18491,7 +18621,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18503,7 +18633,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18516,7 +18646,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -18536,7 +18666,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18548,7 +18678,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18561,7 +18691,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -18588,7 +18718,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18600,7 +18730,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18613,7 +18743,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -18639,7 +18769,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18651,7 +18781,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18664,7 +18794,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -18686,7 +18816,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18698,7 +18828,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18711,7 +18841,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -18752,7 +18882,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18764,7 +18894,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18777,7 +18907,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -18810,7 +18940,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18822,7 +18952,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18835,7 +18965,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -18908,7 +19038,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[283]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18920,7 +19050,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[281]
+	mi := &file_atoll_proto_msgTypes[283]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18933,7 +19063,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{281}
+	return file_atoll_proto_rawDescGZIP(), []int{283}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -18986,7 +19116,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[284]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18998,7 +19128,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[282]
+	mi := &file_atoll_proto_msgTypes[284]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19011,7 +19141,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{282}
+	return file_atoll_proto_rawDescGZIP(), []int{284}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -19077,7 +19207,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[285]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19089,7 +19219,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[283]
+	mi := &file_atoll_proto_msgTypes[285]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19102,7 +19232,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{283}
+	return file_atoll_proto_rawDescGZIP(), []int{285}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -19159,7 +19289,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[286]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19171,7 +19301,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[284]
+	mi := &file_atoll_proto_msgTypes[286]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19184,7 +19314,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{284}
+	return file_atoll_proto_rawDescGZIP(), []int{286}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -19223,7 +19353,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[287]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19235,7 +19365,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[285]
+	mi := &file_atoll_proto_msgTypes[287]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19248,7 +19378,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{285}
+	return file_atoll_proto_rawDescGZIP(), []int{287}
 }
 
 type GetMirrorPagesRequest struct {
@@ -19265,7 +19395,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[288]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19277,7 +19407,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[286]
+	mi := &file_atoll_proto_msgTypes[288]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19290,7 +19420,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{286}
+	return file_atoll_proto_rawDescGZIP(), []int{288}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -19348,7 +19478,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[289]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19360,7 +19490,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[287]
+	mi := &file_atoll_proto_msgTypes[289]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19373,7 +19503,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{287}
+	return file_atoll_proto_rawDescGZIP(), []int{289}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -19418,7 +19548,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[290]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19430,7 +19560,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[288]
+	mi := &file_atoll_proto_msgTypes[290]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19443,7 +19573,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{288}
+	return file_atoll_proto_rawDescGZIP(), []int{290}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -19497,7 +19627,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[291]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19509,7 +19639,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[289]
+	mi := &file_atoll_proto_msgTypes[291]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19522,7 +19652,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{289}
+	return file_atoll_proto_rawDescGZIP(), []int{291}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -19543,7 +19673,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[292]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19555,7 +19685,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[290]
+	mi := &file_atoll_proto_msgTypes[292]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19568,7 +19698,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{290}
+	return file_atoll_proto_rawDescGZIP(), []int{292}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -19606,7 +19736,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[293]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19618,7 +19748,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[291]
+	mi := &file_atoll_proto_msgTypes[293]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19631,7 +19761,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{291}
+	return file_atoll_proto_rawDescGZIP(), []int{293}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -19689,7 +19819,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[292]
+	mi := &file_atoll_proto_msgTypes[294]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19701,7 +19831,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[292]
+	mi := &file_atoll_proto_msgTypes[294]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19714,7 +19844,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{292}
+	return file_atoll_proto_rawDescGZIP(), []int{294}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -19751,7 +19881,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[293]
+	mi := &file_atoll_proto_msgTypes[295]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19763,7 +19893,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[293]
+	mi := &file_atoll_proto_msgTypes[295]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19776,7 +19906,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{293}
+	return file_atoll_proto_rawDescGZIP(), []int{295}
 }
 
 func (x *Key) GetKey() []byte {
@@ -19827,7 +19957,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[294]
+	mi := &file_atoll_proto_msgTypes[296]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19839,7 +19969,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[294]
+	mi := &file_atoll_proto_msgTypes[296]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19852,7 +19982,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{294}
+	return file_atoll_proto_rawDescGZIP(), []int{296}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -19902,7 +20032,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[295]
+	mi := &file_atoll_proto_msgTypes[297]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19914,7 +20044,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[295]
+	mi := &file_atoll_proto_msgTypes[297]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19927,7 +20057,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{295}
+	return file_atoll_proto_rawDescGZIP(), []int{297}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -19974,7 +20104,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[296]
+	mi := &file_atoll_proto_msgTypes[298]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19986,7 +20116,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[296]
+	mi := &file_atoll_proto_msgTypes[298]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19999,7 +20129,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{296}
+	return file_atoll_proto_rawDescGZIP(), []int{298}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -20062,7 +20192,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[297]
+	mi := &file_atoll_proto_msgTypes[299]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20074,7 +20204,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[297]
+	mi := &file_atoll_proto_msgTypes[299]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20087,7 +20217,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{297}
+	return file_atoll_proto_rawDescGZIP(), []int{299}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -20120,7 +20250,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[298]
+	mi := &file_atoll_proto_msgTypes[300]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20132,7 +20262,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[298]
+	mi := &file_atoll_proto_msgTypes[300]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20145,7 +20275,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{298}
+	return file_atoll_proto_rawDescGZIP(), []int{300}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -20163,7 +20293,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[299]
+	mi := &file_atoll_proto_msgTypes[301]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20175,7 +20305,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[299]
+	mi := &file_atoll_proto_msgTypes[301]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20188,7 +20318,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{299}
+	return file_atoll_proto_rawDescGZIP(), []int{301}
 }
 
 type AddNodeResponse struct {
@@ -20201,7 +20331,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[300]
+	mi := &file_atoll_proto_msgTypes[302]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20213,7 +20343,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[300]
+	mi := &file_atoll_proto_msgTypes[302]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20226,7 +20356,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{300}
+	return file_atoll_proto_rawDescGZIP(), []int{302}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -20259,7 +20389,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[301]
+	mi := &file_atoll_proto_msgTypes[303]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20271,7 +20401,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[301]
+	mi := &file_atoll_proto_msgTypes[303]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20284,7 +20414,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{301}
+	return file_atoll_proto_rawDescGZIP(), []int{303}
 }
 
 func (x *AccessKey) GetId() string {
@@ -20360,7 +20490,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[302]
+	mi := &file_atoll_proto_msgTypes[304]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20372,7 +20502,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[302]
+	mi := &file_atoll_proto_msgTypes[304]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20385,7 +20515,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{302}
+	return file_atoll_proto_rawDescGZIP(), []int{304}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -20448,7 +20578,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[303]
+	mi := &file_atoll_proto_msgTypes[305]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20460,7 +20590,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[303]
+	mi := &file_atoll_proto_msgTypes[305]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20473,7 +20603,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{303}
+	return file_atoll_proto_rawDescGZIP(), []int{305}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -20505,7 +20635,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[304]
+	mi := &file_atoll_proto_msgTypes[306]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20517,7 +20647,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[304]
+	mi := &file_atoll_proto_msgTypes[306]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20530,7 +20660,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{304}
+	return file_atoll_proto_rawDescGZIP(), []int{306}
 }
 
 type ListAccessKeysResponse struct {
@@ -20542,7 +20672,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[305]
+	mi := &file_atoll_proto_msgTypes[307]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20554,7 +20684,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[305]
+	mi := &file_atoll_proto_msgTypes[307]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20567,7 +20697,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{305}
+	return file_atoll_proto_rawDescGZIP(), []int{307}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -20586,7 +20716,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[306]
+	mi := &file_atoll_proto_msgTypes[308]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20598,7 +20728,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[306]
+	mi := &file_atoll_proto_msgTypes[308]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20611,7 +20741,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{306}
+	return file_atoll_proto_rawDescGZIP(), []int{308}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -20630,7 +20760,7 @@ type GetBucketRulesRequest struct {
 
 func (x *GetBucketRulesRequest) Reset() {
 	*x = GetBucketRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[307]
+	mi := &file_atoll_proto_msgTypes[309]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20642,7 +20772,7 @@ func (x *GetBucketRulesRequest) String() string {
 func (*GetBucketRulesRequest) ProtoMessage() {}
 
 func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[307]
+	mi := &file_atoll_proto_msgTypes[309]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20655,7 +20785,7 @@ func (x *GetBucketRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBucketRulesRequest.ProtoReflect.Descriptor instead.
 func (*GetBucketRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{307}
+	return file_atoll_proto_rawDescGZIP(), []int{309}
 }
 
 func (x *GetBucketRulesRequest) GetName() string {
@@ -20680,7 +20810,7 @@ type BucketRules struct {
 
 func (x *BucketRules) Reset() {
 	*x = BucketRules{}
-	mi := &file_atoll_proto_msgTypes[308]
+	mi := &file_atoll_proto_msgTypes[310]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20692,7 +20822,7 @@ func (x *BucketRules) String() string {
 func (*BucketRules) ProtoMessage() {}
 
 func (x *BucketRules) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[308]
+	mi := &file_atoll_proto_msgTypes[310]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20705,7 +20835,7 @@ func (x *BucketRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRules.ProtoReflect.Descriptor instead.
 func (*BucketRules) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{308}
+	return file_atoll_proto_rawDescGZIP(), []int{310}
 }
 
 func (x *BucketRules) GetPolicy() *BucketDocument {
@@ -20768,7 +20898,7 @@ type BucketDocument struct {
 
 func (x *BucketDocument) Reset() {
 	*x = BucketDocument{}
-	mi := &file_atoll_proto_msgTypes[309]
+	mi := &file_atoll_proto_msgTypes[311]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20780,7 +20910,7 @@ func (x *BucketDocument) String() string {
 func (*BucketDocument) ProtoMessage() {}
 
 func (x *BucketDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[309]
+	mi := &file_atoll_proto_msgTypes[311]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20793,7 +20923,7 @@ func (x *BucketDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketDocument.ProtoReflect.Descriptor instead.
 func (*BucketDocument) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{309}
+	return file_atoll_proto_rawDescGZIP(), []int{311}
 }
 
 func (x *BucketDocument) GetText() string {
@@ -20822,7 +20952,7 @@ type PublicAccess struct {
 
 func (x *PublicAccess) Reset() {
 	*x = PublicAccess{}
-	mi := &file_atoll_proto_msgTypes[310]
+	mi := &file_atoll_proto_msgTypes[312]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20834,7 +20964,7 @@ func (x *PublicAccess) String() string {
 func (*PublicAccess) ProtoMessage() {}
 
 func (x *PublicAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[310]
+	mi := &file_atoll_proto_msgTypes[312]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20847,7 +20977,7 @@ func (x *PublicAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublicAccess.ProtoReflect.Descriptor instead.
 func (*PublicAccess) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{310}
+	return file_atoll_proto_rawDescGZIP(), []int{312}
 }
 
 func (x *PublicAccess) GetPrefix() string {
@@ -20890,7 +21020,7 @@ type SetBucketRulesRequest struct {
 
 func (x *SetBucketRulesRequest) Reset() {
 	*x = SetBucketRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[311]
+	mi := &file_atoll_proto_msgTypes[313]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20902,7 +21032,7 @@ func (x *SetBucketRulesRequest) String() string {
 func (*SetBucketRulesRequest) ProtoMessage() {}
 
 func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[311]
+	mi := &file_atoll_proto_msgTypes[313]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20915,7 +21045,7 @@ func (x *SetBucketRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketRulesRequest.ProtoReflect.Descriptor instead.
 func (*SetBucketRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{311}
+	return file_atoll_proto_rawDescGZIP(), []int{313}
 }
 
 func (x *SetBucketRulesRequest) GetName() string {
@@ -20954,7 +21084,7 @@ type SetBucketRulesResponse struct {
 
 func (x *SetBucketRulesResponse) Reset() {
 	*x = SetBucketRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[312]
+	mi := &file_atoll_proto_msgTypes[314]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -20966,7 +21096,7 @@ func (x *SetBucketRulesResponse) String() string {
 func (*SetBucketRulesResponse) ProtoMessage() {}
 
 func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[312]
+	mi := &file_atoll_proto_msgTypes[314]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20979,7 +21109,127 @@ func (x *SetBucketRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBucketRulesResponse.ProtoReflect.Descriptor instead.
 func (*SetBucketRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{312}
+	return file_atoll_proto_rawDescGZIP(), []int{314}
+}
+
+type ListExpiringObjectsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Lifecycle     string                 `protobuf:"bytes,2,opt,name=lifecycle,proto3" json:"lifecycle,omitempty"` // as the text of SetBucketRules
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExpiringObjectsRequest) Reset() {
+	*x = ListExpiringObjectsRequest{}
+	mi := &file_atoll_proto_msgTypes[315]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExpiringObjectsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExpiringObjectsRequest) ProtoMessage() {}
+
+func (x *ListExpiringObjectsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[315]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExpiringObjectsRequest.ProtoReflect.Descriptor instead.
+func (*ListExpiringObjectsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{315}
+}
+
+func (x *ListExpiringObjectsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListExpiringObjectsRequest) GetLifecycle() string {
+	if x != nil {
+		return x.Lifecycle
+	}
+	return ""
+}
+
+type ListExpiringObjectsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Objects       int64                  `protobuf:"varint,1,opt,name=objects,proto3" json:"objects,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Keys          []string               `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`        // of the first 10
+	Partial       bool                   `protobuf:"varint,4,opt,name=partial,proto3" json:"partial,omitempty"` // the count has ended after 5 s
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExpiringObjectsResponse) Reset() {
+	*x = ListExpiringObjectsResponse{}
+	mi := &file_atoll_proto_msgTypes[316]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExpiringObjectsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExpiringObjectsResponse) ProtoMessage() {}
+
+func (x *ListExpiringObjectsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[316]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExpiringObjectsResponse.ProtoReflect.Descriptor instead.
+func (*ListExpiringObjectsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{316}
+}
+
+func (x *ListExpiringObjectsResponse) GetObjects() int64 {
+	if x != nil {
+		return x.Objects
+	}
+	return 0
+}
+
+func (x *ListExpiringObjectsResponse) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ListExpiringObjectsResponse) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *ListExpiringObjectsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 var File_atoll_proto protoreflect.FileDescriptor
@@ -21043,10 +21293,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12ReloadKeysResponse\x12\x17\n" +
 	"\akey_ids\x18\x01 \x03(\tR\x06keyIds\"*\n" +
 	"\x14EncryptVolumeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"h\n" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
-	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
+	"\x04hint\x18\x02 \x01(\tR\x04hint\x12\x12\n" +
+	"\x04loss\x18\x03 \x01(\tR\x04loss\x12\x1d\n" +
+	"\n" +
+	"loss_items\x18\x04 \x03(\tR\tlossItems\"\x12\n" +
 	"\x10GetStatusRequest\"\xb6\f\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
@@ -21703,7 +21956,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12\x16\n" +
-	"\x06shrink\x18\x03 \x01(\bR\x06shrink\"d\n" +
+	"\x06shrink\x18\x03 \x01(\bR\x06shrink\"A\n" +
+	"\x12FailWritersRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"/\n" +
+	"\x13FailWritersResponse\x12\x18\n" +
+	"\awriters\x18\x01 \x03(\tR\awriters\"d\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x10\n" +
@@ -21880,18 +22138,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13SetScheduleResponse\x12\x1a\n" +
 	"\bschedule\x18\x01 \x01(\tR\bschedule\x12-\n" +
 	"\x04lock\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04lock\x12%\n" +
-	"\x0eskip_unchanged\x18\x03 \x01(\bR\rskipUnchanged\"\x86\x01\n" +
+	"\x0eskip_unchanged\x18\x03 \x01(\bR\rskipUnchanged\"\x9e\x01\n" +
 	"\x12BeginImportRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x04 \x01(\x03R\tsizeBytes\x12\x19\n" +
-	"\bin_place\x18\x05 \x01(\bR\ainPlace\"^\n" +
+	"\bin_place\x18\x05 \x01(\bR\ainPlace\x12\x16\n" +
+	"\x06backup\x18\x06 \x01(\bR\x06backup\"\x87\x01\n" +
 	"\x13BeginImportResponse\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06export\x18\x02 \x01(\tR\x06export\x12\x12\n" +
-	"\x04urls\x18\x03 \x03(\tR\x04urls\"\x9a\x02\n" +
+	"\x04urls\x18\x03 \x03(\tR\x04urls\x12'\n" +
+	"\x05saved\x18\x04 \x01(\v2\x11.atoll.v1.VersionR\x05saved\"\x9a\x02\n" +
 	"\x13CommitImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1c\n" +
@@ -22757,7 +23017,15 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04part\x18\x02 \x01(\tR\x04part\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\tR\brevision\"\x18\n" +
-	"\x16SetBucketRulesResponse2\xab\t\n" +
+	"\x16SetBucketRulesResponse\"N\n" +
+	"\x1aListExpiringObjectsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tlifecycle\x18\x02 \x01(\tR\tlifecycle\"{\n" +
+	"\x1bListExpiringObjectsResponse\x12\x18\n" +
+	"\aobjects\x18\x01 \x01(\x03R\aobjects\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x12\n" +
+	"\x04keys\x18\x03 \x03(\tR\x04keys\x12\x18\n" +
+	"\apartial\x18\x04 \x01(\bR\apartial2\xab\t\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
@@ -22799,8 +23067,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xf9\n" +
-	"\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xc5\v\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -22823,7 +23090,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"ThawVolume\x12\x1b.atoll.v1.ThawVolumeRequest\x1a\x1c.atoll.v1.ThawVolumeResponse\x12J\n" +
 	"\vWatchFreeze\x12\x1c.atoll.v1.WatchFreezeRequest\x1a\x1d.atoll.v1.WatchFreezeResponse\x12D\n" +
-	"\tLogRecord\x12\x1a.atoll.v1.LogRecordRequest\x1a\x1b.atoll.v1.LogRecordResponse2\xe3\t\n" +
+	"\tLogRecord\x12\x1a.atoll.v1.LogRecordRequest\x1a\x1b.atoll.v1.LogRecordResponse\x12J\n" +
+	"\vFailWriters\x12\x1c.atoll.v1.FailWritersRequest\x1a\x1d.atoll.v1.FailWritersResponse2\xe3\t\n" +
 	"\x0eVersionService\x12P\n" +
 	"\rCreateVersion\x12\x1e.atoll.v1.CreateVersionRequest\x1a\x1f.atoll.v1.CreateVersionResponse\x12D\n" +
 	"\tHoldGroup\x12\x1a.atoll.v1.HoldGroupRequest\x1a\x1b.atoll.v1.HoldGroupResponse\x12L\n" +
@@ -22941,13 +23209,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\rEncryptVolume\x12\x1e.atoll.v1.EncryptVolumeRequest\x1a\x0e.atoll.v1.Task2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
-	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\xa1\x03\n" +
+	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\x85\x04\n" +
 	"\tS3Service\x12V\n" +
 	"\x0fCreateAccessKey\x12 .atoll.v1.CreateAccessKeyRequest\x1a!.atoll.v1.CreateAccessKeyResponse\x12S\n" +
 	"\x0eListAccessKeys\x12\x1f.atoll.v1.ListAccessKeysRequest\x1a .atoll.v1.ListAccessKeysResponse\x12H\n" +
 	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKey\x12H\n" +
 	"\x0eGetBucketRules\x12\x1f.atoll.v1.GetBucketRulesRequest\x1a\x15.atoll.v1.BucketRules\x12S\n" +
-	"\x0eSetBucketRules\x12\x1f.atoll.v1.SetBucketRulesRequest\x1a .atoll.v1.SetBucketRulesResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
+	"\x0eSetBucketRules\x12\x1f.atoll.v1.SetBucketRulesRequest\x1a .atoll.v1.SetBucketRulesResponse\x12b\n" +
+	"\x13ListExpiringObjects\x12$.atoll.v1.ListExpiringObjectsRequest\x1a%.atoll.v1.ListExpiringObjectsResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
 
 var (
 	file_atoll_proto_rawDescOnce sync.Once
@@ -22961,7 +23230,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 322)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 326)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -23085,732 +23354,741 @@ var file_atoll_proto_goTypes = []any{
 	(*ListVolumesResponse)(nil),             // 119: atoll.v1.ListVolumesResponse
 	(*GetVolumeRequest)(nil),                // 120: atoll.v1.GetVolumeRequest
 	(*ResizeVolumeRequest)(nil),             // 121: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),             // 122: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),            // 123: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),              // 124: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),             // 125: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                         // 126: atoll.v1.Version
-	(*CreateVersionRequest)(nil),            // 127: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),           // 128: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),                // 129: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),               // 130: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),              // 131: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),             // 132: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),            // 133: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),            // 134: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),            // 135: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),           // 136: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),           // 137: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),           // 138: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),          // 139: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),             // 140: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),                  // 141: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),             // 142: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),            // 143: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                           // 144: atoll.v1.Child
-	(*DiffRequest)(nil),                     // 145: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),                    // 146: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                       // 147: atoll.v1.KeyChange
-	(*Extent)(nil),                          // 148: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),              // 149: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),             // 150: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),              // 151: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),             // 152: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),             // 153: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),              // 154: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),             // 155: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),               // 156: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),              // 157: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                           // 158: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),            // 159: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),          // 160: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),         // 161: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),            // 162: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),           // 163: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),                 // 164: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),                   // 165: atoll.v1.RenameRequest
-	(*Grant)(nil),                           // 166: atoll.v1.Grant
-	(*SetGrantRequest)(nil),                 // 167: atoll.v1.SetGrantRequest
-	(*ListGrantsRequest)(nil),               // 168: atoll.v1.ListGrantsRequest
-	(*ListGrantsResponse)(nil),              // 169: atoll.v1.ListGrantsResponse
-	(*ChangeOwnerRequest)(nil),              // 170: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),            // 171: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                          // 172: atoll.v1.Limits
-	(*Limit)(nil),                           // 173: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),                 // 174: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                           // 175: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),                // 176: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                      // 177: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),              // 178: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),                // 179: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),               // 180: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),             // 181: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),               // 182: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),              // 183: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                            // 184: atoll.v1.User
-	(*SignOnAccount)(nil),                   // 185: atoll.v1.SignOnAccount
-	(*IdentityProvider)(nil),                // 186: atoll.v1.IdentityProvider
-	(*GetIdentityProviderRequest)(nil),      // 187: atoll.v1.GetIdentityProviderRequest
-	(*SetIdentityProviderRequest)(nil),      // 188: atoll.v1.SetIdentityProviderRequest
-	(*RemoveIdentityProviderRequest)(nil),   // 189: atoll.v1.RemoveIdentityProviderRequest
-	(*RemoveIdentityProviderResponse)(nil),  // 190: atoll.v1.RemoveIdentityProviderResponse
-	(*EndLoginsRequest)(nil),                // 191: atoll.v1.EndLoginsRequest
-	(*EndLoginsResponse)(nil),               // 192: atoll.v1.EndLoginsResponse
-	(*CreateUserRequest)(nil),               // 193: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),                // 194: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 195: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),               // 196: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),             // 197: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),              // 198: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),             // 199: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),               // 200: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),              // 201: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                            // 202: atoll.v1.Task
-	(*ListTasksRequest)(nil),                // 203: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 204: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),                  // 205: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),               // 206: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                          // 207: atoll.v1.Remote
-	(*CopyState)(nil),                       // 208: atoll.v1.CopyState
-	(*RemoteSummary)(nil),                   // 209: atoll.v1.RemoteSummary
-	(*Copy)(nil),                            // 210: atoll.v1.Copy
-	(*RemoteWork)(nil),                      // 211: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),                     // 212: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),                 // 213: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),                // 214: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),              // 215: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),             // 216: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),              // 217: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),             // 218: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),            // 219: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),             // 220: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),            // 221: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),             // 222: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),        // 223: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                      // 224: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),                // 225: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),            // 226: atoll.v1.SetRemoteRuleRequest
-	(*ListExpiringCopiesRequest)(nil),       // 227: atoll.v1.ListExpiringCopiesRequest
-	(*SetRemoteRuleResponse)(nil),           // 228: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),         // 229: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),         // 230: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),        // 231: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),          // 232: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),         // 233: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),               // 234: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 235: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),                     // 236: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),           // 237: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),                     // 238: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                       // 239: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),             // 240: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),        // 241: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),              // 242: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),                    // 243: atoll.v1.MountRequest
-	(*MountInfo)(nil),                       // 244: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),                  // 245: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),                 // 246: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),               // 247: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),              // 248: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),               // 249: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),              // 250: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),                    // 251: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),               // 252: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),        // 253: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil),       // 254: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),              // 255: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),             // 256: atoll.v1.GetCapacityResponse
-	(*GetPermissionsRequest)(nil),           // 257: atoll.v1.GetPermissionsRequest
-	(*GetPermissionsResponse)(nil),          // 258: atoll.v1.GetPermissionsResponse
-	(*Permissions)(nil),                     // 259: atoll.v1.Permissions
-	(*GetMediumHealthRequest)(nil),          // 260: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 261: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 262: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 263: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 264: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 265: atoll.v1.Client
-	(*Mirror)(nil),                          // 266: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 267: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 268: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 269: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 270: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 271: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 272: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 273: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 274: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 275: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 276: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 277: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 278: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 279: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 280: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 281: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 282: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 283: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 284: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 285: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 286: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 287: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 288: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 289: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 290: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 291: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 292: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 293: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 294: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 295: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 296: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 297: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 298: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 299: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 300: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 301: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 302: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 303: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 304: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 305: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 306: atoll.v1.RevokeAccessKeyRequest
-	(*GetBucketRulesRequest)(nil),           // 307: atoll.v1.GetBucketRulesRequest
-	(*BucketRules)(nil),                     // 308: atoll.v1.BucketRules
-	(*BucketDocument)(nil),                  // 309: atoll.v1.BucketDocument
-	(*PublicAccess)(nil),                    // 310: atoll.v1.PublicAccess
-	(*SetBucketRulesRequest)(nil),           // 311: atoll.v1.SetBucketRulesRequest
-	(*SetBucketRulesResponse)(nil),          // 312: atoll.v1.SetBucketRulesResponse
-	nil,                                     // 313: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 314: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 315: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 316: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 317: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 318: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 319: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 320: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 321: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 322: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 323: google.protobuf.Timestamp
+	(*FailWritersRequest)(nil),              // 122: atoll.v1.FailWritersRequest
+	(*FailWritersResponse)(nil),             // 123: atoll.v1.FailWritersResponse
+	(*DeleteVolumeRequest)(nil),             // 124: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),            // 125: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),              // 126: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),             // 127: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                         // 128: atoll.v1.Version
+	(*CreateVersionRequest)(nil),            // 129: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),           // 130: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),                // 131: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),               // 132: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),              // 133: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),             // 134: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),            // 135: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),            // 136: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),            // 137: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),           // 138: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),           // 139: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),           // 140: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),          // 141: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),             // 142: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),                  // 143: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),             // 144: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),            // 145: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                           // 146: atoll.v1.Child
+	(*DiffRequest)(nil),                     // 147: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),                    // 148: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                       // 149: atoll.v1.KeyChange
+	(*Extent)(nil),                          // 150: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),              // 151: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),             // 152: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),              // 153: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),             // 154: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),             // 155: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),              // 156: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),             // 157: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),               // 158: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),              // 159: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                           // 160: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),            // 161: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),          // 162: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),         // 163: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),            // 164: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),           // 165: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),                 // 166: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),                   // 167: atoll.v1.RenameRequest
+	(*Grant)(nil),                           // 168: atoll.v1.Grant
+	(*SetGrantRequest)(nil),                 // 169: atoll.v1.SetGrantRequest
+	(*ListGrantsRequest)(nil),               // 170: atoll.v1.ListGrantsRequest
+	(*ListGrantsResponse)(nil),              // 171: atoll.v1.ListGrantsResponse
+	(*ChangeOwnerRequest)(nil),              // 172: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),            // 173: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                          // 174: atoll.v1.Limits
+	(*Limit)(nil),                           // 175: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),                 // 176: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                           // 177: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),                // 178: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                      // 179: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),              // 180: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),                // 181: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),               // 182: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),             // 183: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),               // 184: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),              // 185: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                            // 186: atoll.v1.User
+	(*SignOnAccount)(nil),                   // 187: atoll.v1.SignOnAccount
+	(*IdentityProvider)(nil),                // 188: atoll.v1.IdentityProvider
+	(*GetIdentityProviderRequest)(nil),      // 189: atoll.v1.GetIdentityProviderRequest
+	(*SetIdentityProviderRequest)(nil),      // 190: atoll.v1.SetIdentityProviderRequest
+	(*RemoveIdentityProviderRequest)(nil),   // 191: atoll.v1.RemoveIdentityProviderRequest
+	(*RemoveIdentityProviderResponse)(nil),  // 192: atoll.v1.RemoveIdentityProviderResponse
+	(*EndLoginsRequest)(nil),                // 193: atoll.v1.EndLoginsRequest
+	(*EndLoginsResponse)(nil),               // 194: atoll.v1.EndLoginsResponse
+	(*CreateUserRequest)(nil),               // 195: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 196: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 197: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 198: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 199: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 200: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 201: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 202: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 203: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 204: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 205: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 206: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 207: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 208: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 209: atoll.v1.Remote
+	(*CopyState)(nil),                       // 210: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 211: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 212: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 213: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 214: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 215: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 216: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 217: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 218: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 219: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 220: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 221: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 222: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 223: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 224: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 225: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 226: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 227: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 228: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 229: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 230: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 231: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 232: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 233: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 234: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 235: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 236: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 237: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 238: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 239: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 240: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 241: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 242: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 243: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 244: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 245: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 246: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 247: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 248: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 249: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 250: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 251: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 252: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 253: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 254: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 255: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 256: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 257: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 258: atoll.v1.GetCapacityResponse
+	(*GetPermissionsRequest)(nil),           // 259: atoll.v1.GetPermissionsRequest
+	(*GetPermissionsResponse)(nil),          // 260: atoll.v1.GetPermissionsResponse
+	(*Permissions)(nil),                     // 261: atoll.v1.Permissions
+	(*GetMediumHealthRequest)(nil),          // 262: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 263: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 264: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 265: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 266: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 267: atoll.v1.Client
+	(*Mirror)(nil),                          // 268: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 269: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 270: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 271: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 272: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 273: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 274: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 275: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 276: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 277: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 278: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 279: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 280: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 281: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 282: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 283: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 284: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 285: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 286: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 287: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 288: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 289: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 290: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 291: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 292: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 293: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 294: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 295: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 296: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 297: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 298: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 299: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 300: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 301: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 302: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 303: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 304: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 305: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 306: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 307: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 308: atoll.v1.RevokeAccessKeyRequest
+	(*GetBucketRulesRequest)(nil),           // 309: atoll.v1.GetBucketRulesRequest
+	(*BucketRules)(nil),                     // 310: atoll.v1.BucketRules
+	(*BucketDocument)(nil),                  // 311: atoll.v1.BucketDocument
+	(*PublicAccess)(nil),                    // 312: atoll.v1.PublicAccess
+	(*SetBucketRulesRequest)(nil),           // 313: atoll.v1.SetBucketRulesRequest
+	(*SetBucketRulesResponse)(nil),          // 314: atoll.v1.SetBucketRulesResponse
+	(*ListExpiringObjectsRequest)(nil),      // 315: atoll.v1.ListExpiringObjectsRequest
+	(*ListExpiringObjectsResponse)(nil),     // 316: atoll.v1.ListExpiringObjectsResponse
+	nil,                                     // 317: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 318: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 319: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 320: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 321: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 322: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 323: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 324: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 325: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 326: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 327: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	322, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	323, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	326, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	327, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	32,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	323, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	327, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	28,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	29,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	30,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	27,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	209, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	225, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	211, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	227, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	27,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	31,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	27,  // 15: atoll.v1.ResumeDeletionResponse.problems:type_name -> atoll.v1.Problem
 	24,  // 16: atoll.v1.ResumeDeletionResponse.due:type_name -> atoll.v1.DueDeletion
-	323, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
+	327, // 17: atoll.v1.DueDeletion.time:type_name -> google.protobuf.Timestamp
 	27,  // 18: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	322, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	323, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	323, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	326, // 19: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	327, // 20: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	327, // 21: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	35,  // 22: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	322, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	323, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	326, // 23: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	327, // 24: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	36,  // 25: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	43,  // 26: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	49,  // 27: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	322, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	326, // 28: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	56,  // 29: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	322, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	323, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	326, // 30: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	327, // 31: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	63,  // 32: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	78,  // 33: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	74,  // 34: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	323, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	323, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	322, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	323, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	323, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	327, // 35: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	327, // 36: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	326, // 37: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	327, // 38: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	327, // 39: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	82,  // 40: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	323, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	323, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	323, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	323, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	323, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	327, // 41: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	327, // 42: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	327, // 43: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	327, // 44: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	327, // 45: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	91,  // 46: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	93,  // 47: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	92,  // 48: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	322, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	322, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	323, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	313, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	172, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	323, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	326, // 49: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	326, // 50: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	327, // 51: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	317, // 52: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	174, // 53: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	327, // 54: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	98,  // 55: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	208, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	322, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	210, // 56: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	326, // 57: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
 	95,  // 58: atoll.v1.Volume.compression:type_name -> atoll.v1.Compression
-	323, // 59: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
-	322, // 60: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
-	323, // 61: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	327, // 59: atoll.v1.Volume.locked_until:type_name -> google.protobuf.Timestamp
+	326, // 60: atoll.v1.Volume.schedule_lock:type_name -> google.protobuf.Duration
+	327, // 61: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	98,  // 62: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	98,  // 63: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	314, // 64: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	172, // 65: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	322, // 66: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	322, // 67: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
-	322, // 68: atoll.v1.SetSettingsRequest.cold_after:type_name -> google.protobuf.Duration
+	318, // 64: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	174, // 65: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	326, // 66: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	326, // 67: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	326, // 68: atoll.v1.SetSettingsRequest.cold_after:type_name -> google.protobuf.Duration
 	94,  // 69: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	94,  // 70: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	323, // 71: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	323, // 72: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	315, // 73: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	323, // 74: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
-	316, // 75: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	126, // 76: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	127, // 77: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	126, // 78: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	323, // 79: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
-	126, // 80: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	126, // 81: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	126, // 82: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	317, // 83: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	144, // 84: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	148, // 85: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	147, // 86: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	322, // 87: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
-	322, // 88: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
-	318, // 89: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	323, // 90: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	319, // 91: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	158, // 92: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	166, // 93: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
-	320, // 94: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	173, // 95: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	173, // 96: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	173, // 97: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	173, // 98: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	173, // 99: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	173, // 100: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	172, // 101: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	323, // 102: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	323, // 103: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	323, // 104: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	323, // 105: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
-	323, // 106: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	177, // 107: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	323, // 108: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	323, // 109: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	185, // 110: atoll.v1.User.sign_on:type_name -> atoll.v1.SignOnAccount
-	322, // 111: atoll.v1.IdentityProvider.recheck:type_name -> google.protobuf.Duration
-	322, // 112: atoll.v1.IdentityProvider.grace:type_name -> google.protobuf.Duration
-	322, // 113: atoll.v1.IdentityProvider.login_life:type_name -> google.protobuf.Duration
-	186, // 114: atoll.v1.SetIdentityProviderRequest.provider:type_name -> atoll.v1.IdentityProvider
-	184, // 115: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	322, // 116: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	323, // 117: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	323, // 118: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	323, // 119: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	211, // 120: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	202, // 121: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	236, // 122: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	323, // 123: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	323, // 124: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
-	323, // 125: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	323, // 126: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	322, // 127: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	208, // 128: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	323, // 129: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	323, // 130: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	323, // 131: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
-	323, // 132: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
-	238, // 133: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 134: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	202, // 135: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	213, // 136: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	323, // 137: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	207, // 138: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	207, // 139: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	207, // 140: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	209, // 141: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	208, // 142: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	322, // 143: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	323, // 144: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	322, // 145: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	322, // 146: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
-	323, // 147: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
-	322, // 148: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	322, // 149: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
-	226, // 150: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	223, // 151: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	224, // 152: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	224, // 153: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	225, // 154: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	210, // 155: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	210, // 156: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	322, // 157: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	323, // 158: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	322, // 159: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	239, // 160: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	323, // 161: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	322, // 162: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	244, // 163: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	322, // 164: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	323, // 165: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	323, // 166: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	322, // 167: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	251, // 168: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	323, // 169: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	252, // 170: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	252, // 171: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	252, // 172: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	252, // 173: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	252, // 174: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	323, // 175: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	31,  // 176: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	259, // 177: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
-	27,  // 178: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	262, // 179: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	265, // 180: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	323, // 181: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	322, // 182: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	323, // 183: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	27,  // 184: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	322, // 185: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	266, // 186: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	322, // 187: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	266, // 188: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	322, // 189: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	280, // 190: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	281, // 191: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	321, // 192: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	322, // 193: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	323, // 194: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	281, // 195: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	148, // 196: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	290, // 197: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	323, // 198: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	293, // 199: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	323, // 200: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	293, // 201: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	296, // 202: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	323, // 203: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	296, // 204: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	322, // 205: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	323, // 206: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	323, // 207: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	322, // 208: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	301, // 209: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	301, // 210: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	309, // 211: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
-	309, // 212: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
-	309, // 213: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
-	310, // 214: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
-	18,  // 215: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	33,  // 216: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	37,  // 217: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	41,  // 218: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	38,  // 219: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	39,  // 220: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	44,  // 221: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	45,  // 222: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
-	47,  // 223: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	50,  // 224: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	54,  // 225: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	57,  // 226: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	59,  // 227: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	52,  // 228: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 229: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	22,  // 230: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
-	0,   // 231: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 232: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 233: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 234: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	61,  // 235: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	64,  // 236: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	65,  // 237: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	66,  // 238: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	68,  // 239: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	70,  // 240: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	72,  // 241: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	79,  // 242: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	75,  // 243: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	76,  // 244: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	80,  // 245: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	83,  // 246: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	85,  // 247: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	88,  // 248: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	89,  // 249: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	109, // 250: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	116, // 251: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	120, // 252: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	117, // 253: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	121, // 254: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	122, // 255: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	124, // 256: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	111, // 257: atoll.v1.VolumeService.SetSettings:input_type -> atoll.v1.SetSettingsRequest
-	110, // 258: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	96,  // 259: atoll.v1.VolumeService.EstimateCompression:input_type -> atoll.v1.EstimateCompressionRequest
-	112, // 260: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	113, // 261: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
-	115, // 262: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	99,  // 263: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	101, // 264: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	103, // 265: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	105, // 266: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	107, // 267: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	25,  // 268: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
-	127, // 269: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	129, // 270: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	131, // 271: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	132, // 272: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	134, // 273: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	135, // 274: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	137, // 275: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	138, // 276: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	140, // 277: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	141, // 278: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	142, // 279: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	145, // 280: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	149, // 281: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	151, // 282: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	153, // 283: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	154, // 284: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	156, // 285: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	159, // 286: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	160, // 287: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	162, // 288: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	164, // 289: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	165, // 290: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	170, // 291: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	167, // 292: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
-	168, // 293: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
-	171, // 294: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	176, // 295: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	174, // 296: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	178, // 297: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	179, // 298: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	181, // 299: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	182, // 300: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	193, // 301: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	194, // 302: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	196, // 303: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	200, // 304: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	197, // 305: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	198, // 306: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	187, // 307: atoll.v1.SignOnService.GetIdentityProvider:input_type -> atoll.v1.GetIdentityProviderRequest
-	188, // 308: atoll.v1.SignOnService.SetIdentityProvider:input_type -> atoll.v1.SetIdentityProviderRequest
-	189, // 309: atoll.v1.SignOnService.RemoveIdentityProvider:input_type -> atoll.v1.RemoveIdentityProviderRequest
-	191, // 310: atoll.v1.SignOnService.EndLogins:input_type -> atoll.v1.EndLoginsRequest
-	203, // 311: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	205, // 312: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	206, // 313: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	214, // 314: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	215, // 315: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	217, // 316: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	219, // 317: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	220, // 318: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	222, // 319: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	223, // 320: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	227, // 321: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	226, // 322: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	229, // 323: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	230, // 324: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	232, // 325: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	234, // 326: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	240, // 327: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	237, // 328: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	241, // 329: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	242, // 330: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	243, // 331: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	245, // 332: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	247, // 333: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	267, // 334: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	268, // 335: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	270, // 336: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	271, // 337: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	272, // 338: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	273, // 339: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	274, // 340: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	276, // 341: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	278, // 342: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	282, // 343: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	284, // 344: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	286, // 345: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	288, // 346: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	249, // 347: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	253, // 348: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	255, // 349: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	260, // 350: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	263, // 351: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	291, // 352: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	294, // 353: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	257, // 354: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
-	9,   // 355: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 356: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 357: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 358: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	297, // 359: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	299, // 360: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	302, // 361: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	304, // 362: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	306, // 363: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	307, // 364: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
-	311, // 365: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
-	19,  // 366: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	34,  // 367: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	35,  // 368: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	42,  // 369: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	94,  // 370: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	40,  // 371: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	35,  // 372: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	46,  // 373: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	48,  // 374: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	51,  // 375: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	55,  // 376: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	58,  // 377: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	60,  // 378: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	53,  // 379: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 380: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	23,  // 381: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
-	1,   // 382: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 383: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 384: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 385: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	62,  // 386: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	62,  // 387: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 388: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	67,  // 389: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	69,  // 390: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	71,  // 391: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	73,  // 392: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	78,  // 393: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	73,  // 394: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	77,  // 395: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	81,  // 396: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	84,  // 397: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	86,  // 398: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	87,  // 399: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	90,  // 400: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	94,  // 401: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	119, // 402: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	94,  // 403: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	118, // 404: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	94,  // 405: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	123, // 406: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	125, // 407: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	94,  // 408: atoll.v1.VolumeService.SetSettings:output_type -> atoll.v1.Volume
-	94,  // 409: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	97,  // 410: atoll.v1.VolumeService.EstimateCompression:output_type -> atoll.v1.EstimateCompressionResponse
-	94,  // 411: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	114, // 412: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
-	94,  // 413: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	100, // 414: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	102, // 415: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	104, // 416: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	106, // 417: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	108, // 418: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	26,  // 419: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
-	128, // 420: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	130, // 421: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	128, // 422: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	133, // 423: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	126, // 424: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	136, // 425: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	126, // 426: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	139, // 427: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	94,  // 428: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	202, // 429: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	143, // 430: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	146, // 431: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	150, // 432: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	152, // 433: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	126, // 434: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	155, // 435: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	157, // 436: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	158, // 437: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	161, // 438: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	163, // 439: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	158, // 440: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	158, // 441: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	158, // 442: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	166, // 443: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
-	169, // 444: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
-	158, // 445: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	172, // 446: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	175, // 447: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	177, // 448: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	180, // 449: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	158, // 450: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	183, // 451: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	184, // 452: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	195, // 453: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	184, // 454: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	201, // 455: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	184, // 456: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	199, // 457: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	186, // 458: atoll.v1.SignOnService.GetIdentityProvider:output_type -> atoll.v1.IdentityProvider
-	186, // 459: atoll.v1.SignOnService.SetIdentityProvider:output_type -> atoll.v1.IdentityProvider
-	190, // 460: atoll.v1.SignOnService.RemoveIdentityProvider:output_type -> atoll.v1.RemoveIdentityProviderResponse
-	192, // 461: atoll.v1.SignOnService.EndLogins:output_type -> atoll.v1.EndLoginsResponse
-	204, // 462: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	202, // 463: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	202, // 464: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	207, // 465: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	216, // 466: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	218, // 467: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	207, // 468: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	221, // 469: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	212, // 470: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	208, // 471: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	235, // 472: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	228, // 473: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	224, // 474: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	231, // 475: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	233, // 476: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	235, // 477: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	212, // 478: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	236, // 479: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	212, // 480: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	212, // 481: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	244, // 482: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	246, // 483: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	248, // 484: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	266, // 485: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	269, // 486: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	266, // 487: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	266, // 488: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	266, // 489: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	266, // 490: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	275, // 491: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	277, // 492: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	279, // 493: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	283, // 494: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	285, // 495: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	287, // 496: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	289, // 497: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	250, // 498: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	254, // 499: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	256, // 500: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	261, // 501: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	264, // 502: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	292, // 503: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	295, // 504: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	258, // 505: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
-	10,  // 506: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 507: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 508: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	202, // 509: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	298, // 510: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	300, // 511: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	303, // 512: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	305, // 513: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	301, // 514: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	308, // 515: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
-	312, // 516: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
-	366, // [366:517] is the sub-list for method output_type
-	215, // [215:366] is the sub-list for method input_type
-	215, // [215:215] is the sub-list for extension type_name
-	215, // [215:215] is the sub-list for extension extendee
-	0,   // [0:215] is the sub-list for field type_name
+	327, // 71: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	327, // 72: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	319, // 73: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	327, // 74: atoll.v1.Version.locked_until:type_name -> google.protobuf.Timestamp
+	320, // 75: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	128, // 76: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	129, // 77: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	128, // 78: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	327, // 79: atoll.v1.UpdateVersionRequest.lock_until:type_name -> google.protobuf.Timestamp
+	128, // 80: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	128, // 81: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	128, // 82: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	321, // 83: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	146, // 84: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	150, // 85: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	149, // 86: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	326, // 87: atoll.v1.SetScheduleRequest.lock:type_name -> google.protobuf.Duration
+	326, // 88: atoll.v1.SetScheduleResponse.lock:type_name -> google.protobuf.Duration
+	128, // 89: atoll.v1.BeginImportResponse.saved:type_name -> atoll.v1.Version
+	322, // 90: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	327, // 91: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	323, // 92: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	160, // 93: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	168, // 94: atoll.v1.ListGrantsResponse.grants:type_name -> atoll.v1.Grant
+	324, // 95: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	175, // 96: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	175, // 97: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	175, // 98: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	175, // 99: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	175, // 100: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	175, // 101: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	174, // 102: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	327, // 103: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	327, // 104: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	327, // 105: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	327, // 106: atoll.v1.TrashEntry.locked_until:type_name -> google.protobuf.Timestamp
+	327, // 107: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	179, // 108: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	327, // 109: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	327, // 110: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	187, // 111: atoll.v1.User.sign_on:type_name -> atoll.v1.SignOnAccount
+	326, // 112: atoll.v1.IdentityProvider.recheck:type_name -> google.protobuf.Duration
+	326, // 113: atoll.v1.IdentityProvider.grace:type_name -> google.protobuf.Duration
+	326, // 114: atoll.v1.IdentityProvider.login_life:type_name -> google.protobuf.Duration
+	188, // 115: atoll.v1.SetIdentityProviderRequest.provider:type_name -> atoll.v1.IdentityProvider
+	186, // 116: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	326, // 117: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	327, // 118: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	327, // 119: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	327, // 120: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	213, // 121: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	204, // 122: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	238, // 123: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	327, // 124: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	327, // 125: atoll.v1.Remote.as_of:type_name -> google.protobuf.Timestamp
+	327, // 126: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	327, // 127: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	326, // 128: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	210, // 129: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	327, // 130: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	327, // 131: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	327, // 132: atoll.v1.Copy.locked_until:type_name -> google.protobuf.Timestamp
+	327, // 133: atoll.v1.Copy.version_locked_until:type_name -> google.protobuf.Timestamp
+	240, // 134: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 135: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	204, // 136: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	215, // 137: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	327, // 138: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	209, // 139: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	209, // 140: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	209, // 141: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	211, // 142: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	210, // 143: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	326, // 144: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	327, // 145: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	326, // 146: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	326, // 147: atoll.v1.RemoteRule.lock:type_name -> google.protobuf.Duration
+	327, // 148: atoll.v1.RemoteRule.locked_until:type_name -> google.protobuf.Timestamp
+	326, // 149: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	326, // 150: atoll.v1.SetRemoteRuleRequest.lock:type_name -> google.protobuf.Duration
+	228, // 151: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	225, // 152: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	226, // 153: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	226, // 154: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	227, // 155: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	212, // 156: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	212, // 157: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	326, // 158: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	327, // 159: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	326, // 160: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	241, // 161: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	327, // 162: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	326, // 163: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	246, // 164: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	326, // 165: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	327, // 166: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	327, // 167: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	326, // 168: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	253, // 169: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	327, // 170: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	254, // 171: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	254, // 172: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	254, // 173: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	254, // 174: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	254, // 175: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	327, // 176: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	31,  // 177: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	261, // 178: atoll.v1.GetPermissionsResponse.media:type_name -> atoll.v1.Permissions
+	27,  // 179: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	264, // 180: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	267, // 181: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	327, // 182: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	326, // 183: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	327, // 184: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	27,  // 185: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	326, // 186: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	268, // 187: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	326, // 188: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	268, // 189: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	326, // 190: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	282, // 191: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	283, // 192: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	325, // 193: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	326, // 194: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	327, // 195: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	283, // 196: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	150, // 197: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	292, // 198: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	327, // 199: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	295, // 200: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	327, // 201: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	295, // 202: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	298, // 203: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	327, // 204: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	298, // 205: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	326, // 206: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	327, // 207: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	327, // 208: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	326, // 209: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	303, // 210: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	303, // 211: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	311, // 212: atoll.v1.BucketRules.policy:type_name -> atoll.v1.BucketDocument
+	311, // 213: atoll.v1.BucketRules.lifecycle:type_name -> atoll.v1.BucketDocument
+	311, // 214: atoll.v1.BucketRules.cors:type_name -> atoll.v1.BucketDocument
+	312, // 215: atoll.v1.BucketRules.public:type_name -> atoll.v1.PublicAccess
+	18,  // 216: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	33,  // 217: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	37,  // 218: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	41,  // 219: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	38,  // 220: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	39,  // 221: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	44,  // 222: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	45,  // 223: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	47,  // 224: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	50,  // 225: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	54,  // 226: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	57,  // 227: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	59,  // 228: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	52,  // 229: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 230: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	22,  // 231: atoll.v1.ClusterService.ResumeDeletion:input_type -> atoll.v1.ResumeDeletionRequest
+	0,   // 232: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 233: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 234: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 235: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	61,  // 236: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	64,  // 237: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	65,  // 238: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	66,  // 239: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	68,  // 240: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	70,  // 241: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	72,  // 242: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	79,  // 243: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	75,  // 244: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	76,  // 245: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	80,  // 246: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	83,  // 247: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	85,  // 248: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	88,  // 249: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	89,  // 250: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	109, // 251: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	116, // 252: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	120, // 253: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	117, // 254: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	121, // 255: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	124, // 256: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	126, // 257: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	111, // 258: atoll.v1.VolumeService.SetSettings:input_type -> atoll.v1.SetSettingsRequest
+	110, // 259: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	96,  // 260: atoll.v1.VolumeService.EstimateCompression:input_type -> atoll.v1.EstimateCompressionRequest
+	112, // 261: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	113, // 262: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	115, // 263: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	99,  // 264: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	101, // 265: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	103, // 266: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	105, // 267: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	107, // 268: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	25,  // 269: atoll.v1.VolumeService.LogRecord:input_type -> atoll.v1.LogRecordRequest
+	122, // 270: atoll.v1.VolumeService.FailWriters:input_type -> atoll.v1.FailWritersRequest
+	129, // 271: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	131, // 272: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	133, // 273: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	134, // 274: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	136, // 275: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	137, // 276: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	139, // 277: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	140, // 278: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	142, // 279: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	143, // 280: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	144, // 281: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	147, // 282: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	151, // 283: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	153, // 284: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	155, // 285: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	156, // 286: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	158, // 287: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	161, // 288: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	162, // 289: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	164, // 290: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	166, // 291: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	167, // 292: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	172, // 293: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	169, // 294: atoll.v1.NamespaceService.SetGrant:input_type -> atoll.v1.SetGrantRequest
+	170, // 295: atoll.v1.NamespaceService.ListGrants:input_type -> atoll.v1.ListGrantsRequest
+	173, // 296: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	178, // 297: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	176, // 298: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	180, // 299: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	181, // 300: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	183, // 301: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	184, // 302: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	195, // 303: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	196, // 304: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	198, // 305: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	202, // 306: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	199, // 307: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	200, // 308: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	189, // 309: atoll.v1.SignOnService.GetIdentityProvider:input_type -> atoll.v1.GetIdentityProviderRequest
+	190, // 310: atoll.v1.SignOnService.SetIdentityProvider:input_type -> atoll.v1.SetIdentityProviderRequest
+	191, // 311: atoll.v1.SignOnService.RemoveIdentityProvider:input_type -> atoll.v1.RemoveIdentityProviderRequest
+	193, // 312: atoll.v1.SignOnService.EndLogins:input_type -> atoll.v1.EndLoginsRequest
+	205, // 313: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	207, // 314: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	208, // 315: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	216, // 316: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	217, // 317: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	219, // 318: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	221, // 319: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	222, // 320: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	224, // 321: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	225, // 322: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	229, // 323: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	228, // 324: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	231, // 325: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	232, // 326: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	234, // 327: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	236, // 328: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	242, // 329: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	239, // 330: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	243, // 331: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	244, // 332: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	245, // 333: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	247, // 334: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	249, // 335: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	269, // 336: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	270, // 337: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	272, // 338: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	273, // 339: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	274, // 340: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	275, // 341: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	276, // 342: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	278, // 343: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	280, // 344: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	284, // 345: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	286, // 346: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	288, // 347: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	290, // 348: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	251, // 349: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	255, // 350: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	257, // 351: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	262, // 352: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	265, // 353: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	293, // 354: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	296, // 355: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	259, // 356: atoll.v1.InsightService.GetPermissions:input_type -> atoll.v1.GetPermissionsRequest
+	9,   // 357: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 358: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 359: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 360: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	299, // 361: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	301, // 362: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	304, // 363: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	306, // 364: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	308, // 365: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	309, // 366: atoll.v1.S3Service.GetBucketRules:input_type -> atoll.v1.GetBucketRulesRequest
+	313, // 367: atoll.v1.S3Service.SetBucketRules:input_type -> atoll.v1.SetBucketRulesRequest
+	315, // 368: atoll.v1.S3Service.ListExpiringObjects:input_type -> atoll.v1.ListExpiringObjectsRequest
+	19,  // 369: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	34,  // 370: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	35,  // 371: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	42,  // 372: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	94,  // 373: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	40,  // 374: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	35,  // 375: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	46,  // 376: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	48,  // 377: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	51,  // 378: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	55,  // 379: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	58,  // 380: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	60,  // 381: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	53,  // 382: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 383: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	23,  // 384: atoll.v1.ClusterService.ResumeDeletion:output_type -> atoll.v1.ResumeDeletionResponse
+	1,   // 385: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 386: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 387: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 388: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	62,  // 389: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	62,  // 390: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 391: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	67,  // 392: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	69,  // 393: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	71,  // 394: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	73,  // 395: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	78,  // 396: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	73,  // 397: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	77,  // 398: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	81,  // 399: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	84,  // 400: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	86,  // 401: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	87,  // 402: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	90,  // 403: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	94,  // 404: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	119, // 405: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	94,  // 406: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	118, // 407: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	94,  // 408: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	125, // 409: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	127, // 410: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	94,  // 411: atoll.v1.VolumeService.SetSettings:output_type -> atoll.v1.Volume
+	94,  // 412: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	97,  // 413: atoll.v1.VolumeService.EstimateCompression:output_type -> atoll.v1.EstimateCompressionResponse
+	94,  // 414: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	114, // 415: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	94,  // 416: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	100, // 417: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	102, // 418: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	104, // 419: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	106, // 420: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	108, // 421: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	26,  // 422: atoll.v1.VolumeService.LogRecord:output_type -> atoll.v1.LogRecordResponse
+	123, // 423: atoll.v1.VolumeService.FailWriters:output_type -> atoll.v1.FailWritersResponse
+	130, // 424: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	132, // 425: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	130, // 426: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	135, // 427: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	128, // 428: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	138, // 429: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	128, // 430: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	141, // 431: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	94,  // 432: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	204, // 433: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	145, // 434: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	148, // 435: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	152, // 436: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	154, // 437: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	128, // 438: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	157, // 439: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	159, // 440: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	160, // 441: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	163, // 442: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	165, // 443: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	160, // 444: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	160, // 445: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	160, // 446: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	168, // 447: atoll.v1.NamespaceService.SetGrant:output_type -> atoll.v1.Grant
+	171, // 448: atoll.v1.NamespaceService.ListGrants:output_type -> atoll.v1.ListGrantsResponse
+	160, // 449: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	174, // 450: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	177, // 451: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	179, // 452: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	182, // 453: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	160, // 454: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	185, // 455: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	186, // 456: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	197, // 457: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	186, // 458: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	203, // 459: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	186, // 460: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	201, // 461: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	188, // 462: atoll.v1.SignOnService.GetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	188, // 463: atoll.v1.SignOnService.SetIdentityProvider:output_type -> atoll.v1.IdentityProvider
+	192, // 464: atoll.v1.SignOnService.RemoveIdentityProvider:output_type -> atoll.v1.RemoveIdentityProviderResponse
+	194, // 465: atoll.v1.SignOnService.EndLogins:output_type -> atoll.v1.EndLoginsResponse
+	206, // 466: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	204, // 467: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	204, // 468: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	209, // 469: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	218, // 470: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	220, // 471: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	209, // 472: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	223, // 473: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	214, // 474: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	210, // 475: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	237, // 476: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	230, // 477: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	226, // 478: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	233, // 479: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	235, // 480: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	237, // 481: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	214, // 482: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	238, // 483: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	214, // 484: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	214, // 485: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	246, // 486: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	248, // 487: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	250, // 488: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	268, // 489: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	271, // 490: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	268, // 491: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	268, // 492: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	268, // 493: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	268, // 494: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	277, // 495: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	279, // 496: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	281, // 497: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	285, // 498: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	287, // 499: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	289, // 500: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	291, // 501: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	252, // 502: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	256, // 503: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	258, // 504: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	263, // 505: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	266, // 506: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	294, // 507: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	297, // 508: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	260, // 509: atoll.v1.InsightService.GetPermissions:output_type -> atoll.v1.GetPermissionsResponse
+	10,  // 510: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 511: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 512: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	204, // 513: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	300, // 514: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	302, // 515: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	305, // 516: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	307, // 517: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	303, // 518: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	310, // 519: atoll.v1.S3Service.GetBucketRules:output_type -> atoll.v1.BucketRules
+	314, // 520: atoll.v1.S3Service.SetBucketRules:output_type -> atoll.v1.SetBucketRulesResponse
+	316, // 521: atoll.v1.S3Service.ListExpiringObjects:output_type -> atoll.v1.ListExpiringObjectsResponse
+	369, // [369:522] is the sub-list for method output_type
+	216, // [216:369] is the sub-list for method input_type
+	216, // [216:216] is the sub-list for extension type_name
+	216, // [216:216] is the sub-list for extension extendee
+	0,   // [0:216] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -23824,21 +24102,21 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[94].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[110].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[134].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[149].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[158].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[196].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[229].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[237].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[261].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[128].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[136].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[151].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[160].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[198].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[231].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[239].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[263].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   322,
+			NumMessages:   326,
 			NumExtensions: 0,
 			NumServices:   17,
 		},

@@ -88,6 +88,7 @@ type Result struct {
 	SkippedDatabases   []int64 `json:"skippedDatabases,omitempty"`
 	LostIdempotenceIDs int64   `json:"lostIdempotenceIds,omitempty"`
 	LostModuleRecords  int64   `json:"lostModuleRecords,omitempty"`
+	Saved              uint64  `json:"saved,omitempty"` // This version has what the import has overwritten.
 }
 
 type failure struct {

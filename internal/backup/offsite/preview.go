@@ -33,12 +33,11 @@ func (l Listing) ExpiringWithRule(ctx context.Context, cat *catalog.Catalog, rul
 	changed.RemoteRules[rule.Name] = rule
 
 	before, after, members := map[string]policy{}, map[string]policy{}, map[string]bool{}
-	for key, c := range st.RemoteCopies.All() {
+	for source, c := range l.records(st) {
 		next, _ := changed.RuleOf(rule.Remote, c.Name)
-		if key.Remote != rule.Remote || next.Name == "" {
+		if next.Name == "" {
 			continue
 		}
-		source := sourceName(st.Cluster.ID, key.Medium)
 		after[source] = policyOf(next) // A medium may return to a wider rule, which has old copies of it.
 		if c.Rule == next.Name || next.Name == previous.Name && previous.Covers(c.Name) {
 			before[source] = policyOf(st.RemoteRules[next.Name])
@@ -59,6 +58,44 @@ func (l Listing) ExpiringWithRule(ctx context.Context, cat *catalog.Catalog, rul
 	}
 	agedAnyway, err := l.agedOut(ctx, cat, []catalog.RemoteRule{previous}, reading)
 	return append(expiring, without(aged, agedAnyway)...), err
+}
+
+// records returns the records of this cluster's media at the remote, by their sources. It makes up those of live media
+// that have only copies, as after the remote was removed and added again.
+func (l Listing) records(st *catalog.State) map[string]catalog.RemoteCopy {
+	records := map[string]catalog.RemoteCopy{}
+	for _, h := range l.media {
+		if _, ours := h.idIn(st.Cluster.ID.String()); ours && !h.Deleted {
+			records[h.source] = catalog.RemoteCopy{Name: h.Name}
+		}
+	}
+	for key, c := range st.RemoteCopies.All() {
+		if key.Remote == l.remote {
+			records[sourceName(st.Cluster.ID, key.Medium)] = c
+		}
+	}
+	return records
+}
+
+// ExpiringWithoutRule returns the copies that would be deleted because a rule is paused or removed. Its media may
+// return to wider rules, which have old copies of them.
+func (l Listing) ExpiringWithoutRule(st *catalog.State, rule string) ([]Copy, error) {
+	changed := &catalog.State{RemoteRules: maps.Clone(st.RemoteRules)}
+	delete(changed.RemoteRules, rule)
+	before := policiesOf(st, l.remote)
+	after := maps.Clone(before)
+	for source, c := range l.records(st) {
+		if next, found := changed.RuleOf(l.remote, c.Name); found && c.Rule == rule {
+			after[source] = policyOf(next)
+		}
+	}
+	return l.expiredOnlyUnder(after, before)
+}
+
+// HasCopies reports whether the store has copies of one of this cluster's media.
+func (s *Store) HasCopies(ctx context.Context, st *catalog.State, id atoll.MediumID) (bool, error) {
+	list, err := s.Listing(ctx, sourceName(st.Cluster.ID, id))
+	return len(list.media) > 0, err
 }
 
 // ExpiringWithSchedules returns the copies that would be deleted because media get remote schedules with these retentions.

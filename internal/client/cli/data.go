@@ -79,7 +79,8 @@ also with --overwrite. A raw image has no end mark: a cut looks like its end.`,
 	addCreateFlags(cmd, &o.Req)
 	cmd.Flags().StringVar(&sizeText, "size", "", "size of the volume (default: the image's)")
 	format.add(cmd, "raw, qcow2 or rbd; raw.gz and the like decompress only (default: by content)")
-	cmd.Flags().BoolVar(&o.overwrite, "overwrite", false, "write into an existing volume that has no clients")
+	cmd.Flags().BoolVar(&o.overwrite, "overwrite", false, "write into an existing volume that has no clients, after saving its contents as a version")
+	cmd.Flags().BoolVar(&o.discard, "discard", false, "with --overwrite, save no version; a raw image that fails then leaves a mixture")
 	cmd.Flags().BoolVar(&o.force, "force", false, "with --overwrite, "+forceUsage)
 	cmd.Flags().StringVar(&dest, "dest", "", "volume name, instead of NAME")
 	cmd.Flags().StringVar(&path, "path", "", "file path, instead of FILE")
@@ -91,6 +92,7 @@ type ImportOptions struct {
 	Req       atollv1.CreateVolumeRequest
 	Layout    func(*rbdstream.Header) // may be nil
 	overwrite bool
+	discard   bool
 	overwrote bool // set by ImportRaw: the volume was there
 	force     bool
 	Exact     bool // keep the exact size beside the volume
@@ -183,6 +185,9 @@ func (a *App) OpenSource(ctx context.Context, path string) (Source, func() error
 // ImportRaw makes a volume of a raw image, or writes it into one.
 func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) (v *atollv1.Volume, res transfer.Result, err error) {
 	req, overwrite := &o.Req, o.overwrite
+	if o.discard && !overwrite {
+		return nil, res, client.Usagef("--discard needs --overwrite")
+	}
 	empty := fmt.Errorf("image %s is empty: %w", src.name, atoll.ErrInvalid)
 	if src.Size == 0 && !o.Empty {
 		return nil, res, empty
@@ -214,7 +219,7 @@ func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t Tran
 	write := a.copyIn
 	if o.overwrote = overwrite; overwrite {
 		write = func(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags) (transfer.Result, error) {
-			return a.overwrite(ctx, v, src, t, o.force)
+			return a.overwrite(ctx, v, src, t, o)
 		}
 	}
 	res, err = write(cmd.Context(), v, src, t)
@@ -322,7 +327,7 @@ func openVolumeWith(ctx context.Context, c *api.Client, v *atollv1.Volume, conns
 
 func (a *App) resizeTo(cmd *cobra.Command, name string, size int64) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		_, err := c.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: name, SizeBytes: size, Shrink: true})
+		_, err := c.Volumes.ResizeVolume(api.Confirmed(ctx), &atollv1.ResizeVolumeRequest{Name: name, SizeBytes: size, Shrink: true}) // The writer was this command.
 		return err
 	})
 }

@@ -76,7 +76,7 @@ with gzip, xz, zstd or bzip2.`,
 		},
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database to import (default: the only one that has data)")
-	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database that is not empty")
+	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database, after saving them as a version")
 	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "leave out streams' XADD IDMP ids, and modules' data outside of keys")
 	return cmd
 }
@@ -338,6 +338,9 @@ func (a *App) showDBTransfer(res dbTransferResult, verb string) error {
 		what += fmt.Sprintf(" and %d libraries of functions", res.Libraries)
 	}
 	fmt.Fprintf(a.Out, "%s: %s %s %s, %s\n", res.Name, what, verb, res.Path, a.Size(res.Bytes))
+	if res.Saved > 0 {
+		a.Hint("undo with: atoll restore %s@%d", res.Name, res.Saved)
+	}
 	if res.ExpiredKeys > 0 {
 		fmt.Fprintf(a.Out, "left out: %s that had expired\n", count(int(res.ExpiredKeys), "key"))
 	}

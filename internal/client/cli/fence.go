@@ -15,6 +15,8 @@ import (
 
 const forceUsage = "fence the volume's writable block devices first; they fail from then on"
 
+const writersUsage = "do not ask if an NBD client has written; its later requests fail"
+
 func (a *App) volumeFence() *cobra.Command {
 	var host string
 	cmd := &cobra.Command{

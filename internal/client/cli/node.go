@@ -170,7 +170,7 @@ func (a *App) reviewReplacement(cmd *cobra.Command, id uint32, path string, yes 
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(a.Err, "warning: %s\n", client.Printable(warning))
 	}
-	if len(r.Warnings) == 0 || yes || !a.interactive() {
+	if len(r.Warnings) == 0 || yes || !a.Interactive() {
 		return true, nil
 	}
 	return a.confirm("replace node %d anyway?", id)

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -11,49 +10,38 @@ import (
 	"github.com/atollstore/atoll/internal/client/transfer"
 )
 
-// overwrite writes an image into an existing volume as its only client, so that it cannot
-// overwrite what others write meanwhile. It fails with ErrBusy while the volume has clients.
-func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags, force bool) (res transfer.Result, err error) {
-	inPlace := false
+// overwrite writes an image into an existing volume as its only client, so that it cannot overwrite what others write
+// meanwhile. It fails with ErrBusy while the volume has clients. It first saves the old contents as a version, and a
+// failure changes nothing. With o.discard it saves none, and writes a raw image in place.
+func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags, o *ImportOptions) (res transfer.Result, err error) {
+	// Decoded input always needs a rollback point, because damage may show at its end.
+	req := &atollv1.BeginImportRequest{Name: v.Name, Backup: !o.discard, InPlace: o.discard && src.format().Literal()}
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
-		inPlace = !keepsOldData(ctx, c, v, src)
 		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: t.Conns}, urls: v.Urls}, vol: v, stop: func() {}}
-		err := a.fenceIfBusy(ctx, c, v.Name, force, func() error {
-			return s.begin(ctx, &atollv1.BeginImportRequest{Name: v.Name, InPlace: inPlace})
-		})
+		err := a.fenceIfBusy(ctx, c, v.Name, o.force, func() error { return s.begin(ctx, req) })
 		if err == nil {
 			res, err = a.copyDisk(ctx, s.disk, src, transfer.Options{Concurrency: t.Concurrency})
 		}
-		if err == nil {
+		committing := err == nil
+		if committing {
 			err = s.Commit(ctx, nil)
 		}
-		if err != nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepEvery)
-			defer cancel()
-			return errors.Join(err, s.Abort(ctx))
+		if err == nil {
+			if s.saved != nil {
+				a.Hint("undo with: atoll restore %s", Numbered(v.Name, s.saved))
+			}
+			return nil
 		}
-		return nil
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepEvery)
+		defer cancel()
+		failed := s.Abort(ctx)
+		if failed == nil && !committing && s.saved != nil { // The volume equals that version again.
+			_, failed = c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: Numbered(v.Name, s.saved), MediumId: v.Id})
+		}
+		return errors.Join(err, failed)
 	})
-	if !inPlace && errors.Is(err, atoll.ErrNoSpace) {
-		err = api.WithHint(err, "the old data are kept until the whole image has been read; a raw, uncompressed image needs no extra space")
+	if !req.InPlace && errors.Is(err, atoll.ErrNoSpace) {
+		err = api.WithHint(err, "the old data take space beside the new; with --discard, a raw, uncompressed image is written in place")
 	}
 	return res, err
-}
-
-// keepsOldData reports whether an overwrite keeps a rollback point, which can take twice the space. Decoded input
-// needs one, because damage may show at its end. A raw pipe is rejected late only if it is too long or a VHD, so it
-// gets one only if space and quotas cannot run out.
-func keepsOldData(ctx context.Context, c *api.Client, v *atollv1.Volume, src Source) bool {
-	switch {
-	case !src.format().Literal():
-		return true
-	case src.Size >= 0 || v.QuotaBytes != 0:
-		return false
-	}
-	status, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
-	if err != nil || status.UsableFreeBytes < 2*v.SizeBytes {
-		return false
-	}
-	users, err := c.Users.ListUsers(ctx, &atollv1.ListUsersRequest{})
-	return err == nil && !slices.ContainsFunc(users.Users, func(u *atollv1.User) bool { return u.Name == v.Owner && u.QuotaBytes != 0 })
 }

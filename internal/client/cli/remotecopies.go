@@ -79,8 +79,8 @@ func (a *App) remoteSchedule() *cobra.Command {
 beginning with the newest one. --keep says how many copies stay there, written
 like a schedule: "daily=30,monthly=12" keeps the last copy of each of 30 days
 and 12 months. The default is the medium's schedule as it is now. The space of
-the other copies is freed. If a change deletes copies, the command lists them,
-and asks at a terminal.
+the other copies is freed. If a change deletes copies, the command lists them
+and asks.
 
 Media whose schedules have the same interval are copied as of one instant. The
 setting stays with a medium, not with its name; "atoll remote rule" also covers
@@ -98,20 +98,25 @@ media that come later.`,
 					change.Schedules = append(change.Schedules, &atollv1.SetRemoteScheduleRequest{Remote: args[0], Name: name, Keep: keep, Off: off})
 				}
 				change.Schedules[len(names)-1].Together = names
-				proceed, failure := a.reviewRetention(ctx, c, change, flags, false)
-				if failure != nil || !proceed {
+				if flags.dryRun {
+					return a.showExpiring(ctx, c, change)
+				}
+				ctx, failure := a.confirmTogether(ctx, c, change, flags.yes)
+				if failure != nil {
 					return failure
 				}
 				out := &atollv1.ListRemotesResponse{}
 				for _, q := range change.Schedules {
-					ctx, cancel := context.WithTimeout(ctx, a.Timeout)
-					r, err := c.Remotes.SetRemoteSchedule(ctx, q)
-					cancel()
-					failure = err
-					if err != nil {
+					failure = a.Long(ctx, "", func(ctx context.Context) error {
+						r, err := c.Remotes.SetRemoteSchedule(ctx, q)
+						if err == nil {
+							out.Media = append(out.Media, r)
+						}
+						return err
+					})
+					if failure != nil {
 						break
 					}
-					out.Media = append(out.Media, r)
 				}
 				if len(out.Media) == 0 {
 					return failure

@@ -61,8 +61,8 @@ at least that long, and the rule goes on extending the locks. Nobody can free
 that space earlier. If somebody deletes the copies, "atoll remote add --as-of"
 still reads them.
 
-If the change deletes copies, the command lists them, and asks at a terminal.
-It also asks before it locks for over a year.`,
+The command asks if the change deletes copies, which it lists, if it shortens or
+drops the rule's lock, and before it locks for over a year.`,
 		Example: `  atoll remote rule set nightly vault --all --keep daily=30,monthly=12
   atoll remote rule set pg vault pg/data pg/wal --keep hourly=24,daily=30
   atoll remote rule set vms vault vm --exclude vm/tmp --keep daily=7 --at 02:30
@@ -109,7 +109,7 @@ It also asks before it locks for over a year.`,
 	cmd.Flags().StringVar(&keepDeleted, "keep-deleted", "", "delete a deleted medium's copies after this time, such as 90d (default: never)")
 	cmd.Flags().StringVar(&lock, "lock", "", "keep the copies locked in the store for at least this long, such as 30d")
 	flags.add(cmd)
-	cmd.Flags().Lookup("yes").Usage = "do not ask before copies are deleted, or locked for over a year"
+	cmd.Flags().Lookup("yes").Usage = "do not ask before copies are deleted, or locks are shortened or set for over a year"
 	return cmd
 }
 
@@ -132,10 +132,8 @@ func rulePaths(names []string) (paths []string) {
 }
 
 func (a *App) setRule(ctx context.Context, c *api.Client, q *atollv1.SetRemoteRuleRequest, flags retentionFlags) error {
-	hasOptions := len(q.Exclude) > 0 || q.At != "" || q.TimeZone != "" || q.KeepDeleted != nil || q.Lock != nil // An older server would ignore them.
-	proceed, err := a.reviewRetention(ctx, c, &atollv1.ListExpiringCopiesRequest{Rule: q}, flags, hasOptions)
-	if err != nil || !proceed {
-		return err
+	if flags.dryRun {
+		return a.showExpiring(ctx, c, &atollv1.ListExpiringCopiesRequest{Rule: q})
 	}
 	set := func(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
 		r, err := c.Remotes.SetRemoteRule(ctx, q)
@@ -177,7 +175,7 @@ func (a *App) printRule(r *atollv1.RemoteRule) {
 }
 
 func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:               verb + " RULE",
 		Short:             short,
 		Args:              exactArgs(1, "a rule"),
@@ -194,10 +192,14 @@ func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest)
 			})
 		},
 	}
+	if q.GetPaused() {
+		addYes(cmd, "do not ask before a wider rule deletes its old copies of the media")
+	}
+	return cmd
 }
 
 func (a *App) ruleRemove() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:               "rm RULE",
 		Short:             "Remove a rule; its copies stay",
 		Args:              exactArgs(1, "a rule"),
@@ -211,6 +213,7 @@ func (a *App) ruleRemove() *cobra.Command {
 			})
 		},
 	}
+	return addYes(cmd, "do not ask before the rule's locks run out, or a wider rule deletes its old copies of the media")
 }
 
 func (a *App) ruleList() *cobra.Command {

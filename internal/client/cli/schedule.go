@@ -23,7 +23,8 @@ func (a *App) volumeSchedule() *cobra.Command {
 deleted. "hourly=24,daily=7" creates one every hour and one every day, and keeps
 24 and 7 of them. The periods are hourly, daily, weekly, monthly, yearly, or an
 interval such as every=15m:8. "none" removes the schedule and keeps the existing
-versions.
+versions. A new schedule takes over the versions of the old one by their time. If
+it would delete some, the command lists them and asks.
 
 With --lock, nobody can delete a new version for that long, not even the
 schedule. With --skip-unchanged, a period without writes gets no version, and
@@ -62,7 +63,7 @@ does not count. Both stay set until you change them or remove the schedule.`,
 	}
 	cmd.Flags().StringVar(&lock, "lock", "", "lock each new version for this long, such as 30d; 0 locks none")
 	cmd.Flags().BoolVar(&skip, "skip-unchanged", false, "take no version while nothing was written since the last one")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, longLockUsage)
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before versions are deleted, or locked for over a year")
 	return cmd
 }
 

@@ -155,6 +155,8 @@ type diffStage struct {
 	base *state // a version made for this import, nil if none
 	id   string // empty before it has begun
 	stop func() // stop ends the calls of keep.
+
+	saved *atollv1.Version // saved is the version that the import has made of the old contents, or nil.
 }
 
 // begin starts the import on the server.
@@ -163,7 +165,7 @@ func (s *diffStage) begin(ctx context.Context, req *atollv1.BeginImportRequest) 
 	if err != nil {
 		return err
 	}
-	s.id, s.export = r.ImportId, r.Export
+	s.id, s.export, s.saved = r.ImportId, r.Export, r.Saved
 	if err := s.open(ctx); err != nil {
 		return err
 	}

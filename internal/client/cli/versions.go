@@ -450,7 +450,8 @@ func (a *App) volumeRestore() *cobra.Command {
 		Long: `Roll a volume back to a version. This is immediate, whatever its size. The
 current state is first saved as a version, so the rollback can be undone, unless
 you pass --discard. That version does not become NAME@last. Later versions are
-kept. Unmount and disconnect clients first: their caches would be stale.`,
+kept. If a connected NBD client has written to the volume, the command asks
+first, and that client's later requests fail.`,
 		Example: "  atoll volume restore disk1@monday\n  atoll volume restore disk1@last --discard",
 		Args:    exactArgs(1, "NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -463,7 +464,8 @@ kept. Unmount and disconnect clients first: their caches would be stale.`,
 		},
 	}
 	cmd.Flags().BoolVar(&discard, "discard", false, "do not save the current state as a version")
-	cmd.Flags().BoolVar(&force, "force", false, forceUsage)
+	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
+	addYes(cmd, writersUsage)
 	return cmd
 }
 
@@ -484,7 +486,8 @@ func (a *App) snapRollback() *cobra.Command {
 			return a.restore(cmd, s, false, force)
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, forceUsage)
+	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
+	addYes(cmd, writersUsage)
 	snap.add(cmd)
 	return cmd
 }

@@ -233,7 +233,8 @@ func (a *App) volumeResize() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&shrink, "shrink", false, "allow a smaller size; data beyond it is lost, except in versions")
 	cmd.Flags().BoolVar(&growFS, "grow-fs", false, "also grow its ext4 or XFS, which must be mounted on this machine (needs root)")
-	cmd.Flags().BoolVar(&force, "force", false, "to shrink it, "+forceUsage)
+	cmd.Flags().BoolVar(&force, "force", false, "to shrink it, "+forceUsage+"; implies --yes")
+	addYes(cmd, writersUsage)
 	cmd.Flags().BoolVar(&shrink, "allow-shrink", false, "same as --shrink (rbd's spelling)")
 	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	_ = cmd.Flags().MarkHidden("allow-shrink") // fails only for a flag that is not there
@@ -425,12 +426,7 @@ func (a *App) confirm(format string, args ...any) (bool, error) {
 	if !client.IsTerminal(a.Err) {
 		return false, client.Usagef("%s: pass --yes to confirm, or -n for a dry run", fmt.Sprintf(format, args...))
 	}
-	fmt.Fprintf(a.Err, format+" [y/N] ", args...)
-	var answer string
-	if _, err := fmt.Fscanln(a.In, &answer); err != nil {
-		answer = ""
-	}
-	return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes"), nil
+	return a.Ask(fmt.Sprintf(format, args...)), nil
 }
 
 // DidYouMean adds the nearest name of a medium, or of a version of one that

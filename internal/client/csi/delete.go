@@ -123,7 +123,7 @@ func (c *controller) deleteAllButSnapshots(ctx context.Context, medium *atollv1.
 	if err != nil {
 		return err
 	}
-	if _, err := c.api.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: fmt.Sprintf("%s@%d", path, newest)}); err != nil {
+	if _, err := c.api.Versions.RestoreVersion(api.Confirmed(ctx), &atollv1.RestoreVersionRequest{Name: fmt.Sprintf("%s@%d", path, newest)}); err != nil {
 		return err
 	}
 	for _, number := range others {

@@ -78,12 +78,14 @@ type conn struct {
 	seen      uint64        // of held, by the watchdog
 
 	requests, readBytes, wroteBytes atomic.Uint64
+	wrote, failed                   atomic.Bool // See stale.go.
 
 	mu struct {
 		sync.Mutex // guards what other goroutines see of the negotiation's results
 		export     string
 		dev        Device
 		tls, gone  bool
+		plain      bool // See Server.plainClients.
 		stall      stall
 		dropped    bool // to make way for another client
 	}
@@ -154,6 +156,7 @@ func (c *conn) attach(asked string, dev Device, info Info) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.export, c.mu.dev = info.Name, dev
+	c.mu.plain = !c.readOnly && c.clients == &c.s.own && (c.neg.session == nil || !c.neg.session.Recorded)
 }
 
 // detach gives the device back.
@@ -348,6 +351,7 @@ func (c *conn) next() (*request, error) {
 		}
 	}
 	c.lone.note(c.inFlight.Add(1) == 1 && c.in.a == c.in.b && (h.typ == cmdFlush || h.n <= inlineBytes))
+	c.noteRequest(r)
 	c.requests.Add(1)
 	r.start = time.Now()
 	return r, nil

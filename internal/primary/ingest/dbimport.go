@@ -40,3 +40,26 @@ func ImportDatabase(ctx context.Context, h *mediaset.EngineHandle, load func(*db
 	o.Log().Info("import committed", "import", x.ID())
 	return d, nil
 }
+
+// OverwriteDatabase is ImportDatabase, and first saves the database as a version like the one that a restore saves.
+// It returns the number of that version, which it deletes again if the import is rolled back.
+func OverwriteDatabase(ctx context.Context, h *mediaset.EngineHandle, load func(*db.DB) error) (saved uint64, err error) {
+	loaded := false
+	_, err = ImportDatabase(ctx, h, func(d *db.DB) error {
+		v, err := h.Open.Volume().Backup(ctx, BeforeImport(nil)) // The engine has just been reopened, so it holds nothing back.
+		if saved = v.Number; err == nil {
+			err = load(d)
+		}
+		loaded = err == nil
+		return err
+	})
+	if saved == 0 || loaded {
+		return saved, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
+	defer cancel()
+	if failed := h.Open.Volume().DeleteVersion(ctx, saved); failed != nil {
+		h.Open.Log().Warn("version of a failed import not deleted", "ver", saved, "err", failed)
+	}
+	return 0, err
+}

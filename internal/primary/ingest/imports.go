@@ -21,9 +21,15 @@ import (
 // silence is how long an import lives without a connection or a sign of life.
 const silence = time.Minute
 
-// BeginImport takes a volume for an NBD client that writes an image or a diff into it.
-func BeginImport(ctx context.Context, o *mediaset.Handle, r *atollv1.BeginImportRequest) (*mediaset.Exclusive, error) {
-	check := func(ctx context.Context) error { return checkImport(ctx, o, r) }
+// BeginImport takes a volume for an NBD client that writes an image or a diff into it. first, which may be nil, runs
+// when all others are kept out and nothing has changed yet.
+func BeginImport(ctx context.Context, o *mediaset.Handle, r *atollv1.BeginImportRequest, first func(context.Context) error) (*mediaset.Exclusive, error) {
+	check := func(ctx context.Context) error {
+		if err := checkImport(ctx, o, r); err != nil || first == nil {
+			return err
+		}
+		return first(ctx)
+	}
 	x, err := o.Exclusive(ctx, mediaset.ExclusiveOptions{Check: check, Rollback: !r.InPlace, Remote: true})
 	if err != nil || r.SizeBytes == 0 || r.SizeBytes == o.Volume().Size() {
 		return x, err
@@ -32,6 +38,13 @@ func BeginImport(ctx context.Context, o *mediaset.Handle, r *atollv1.BeginImport
 		return nil, errors.Join(err, x.Abort())
 	}
 	return x, nil
+}
+
+// BeforeImport describes the version that saves what an import overwrites. Like that of a restore, it does not become "last".
+func BeforeImport(props map[string]string) volume.BackupOptions {
+	all := map[string]string{medium.PropBeforeRestore: "true"}
+	maps.Copy(all, props)
+	return volume.BackupOptions{Memo: "before an import", Props: all}
 }
 
 // checkImport checks that the working state is what a diff starts from, and that its version is new.

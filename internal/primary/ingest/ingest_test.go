@@ -48,7 +48,7 @@ func TestDiffNeedsItsStartVersion(t *testing.T) {
 			from, to string
 			want     error
 		}{{"old", "new", atoll.ErrConflict}, {"absent", "new", atoll.ErrNotExist}, {"current", "old", atoll.ErrExist}, {"current", "new", nil}} {
-			_, err := ingest.BeginImport(ctx, o, &atollv1.BeginImportRequest{From: c.from, To: c.to})
+			_, err := ingest.BeginImport(ctx, o, &atollv1.BeginImportRequest{From: c.from, To: c.to}, nil)
 			p.Want(err, c.want)
 		}
 	})
@@ -58,7 +58,7 @@ func TestSilentImportIsRolledBack(t *testing.T) {
 	exporttest.Run(t, func(ctx context.Context, p *exporttest.Primary) {
 		o, other := p.Create("disk", catalog.Root), p.Create("other", catalog.Root)
 		p.Want(p.Fill(o, 0, 2*page, 'a'), nil)
-		x, err := ingest.BeginImport(ctx, o, &atollv1.BeginImportRequest{SizeBytes: page})
+		x, err := ingest.BeginImport(ctx, o, &atollv1.BeginImportRequest{SizeBytes: page}, nil)
 		p.Want(err, nil)
 		p.Want(p.Fill(o, 0, page, 'b'), nil)
 		findAfter := func(silence time.Duration, in *mediaset.Handle) error {

@@ -479,10 +479,13 @@ func (b *Backend) resizeVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 	}
 	defer b.opts.Stats.Timed(rec.Kind, "resize")()
 	resize := func() error { return o.Volume().Resize(ctx, size) }
-	if size < o.Volume().Size() {
-		err = export.Of(o).WhileDetached(ctx, resize)
-	} else {
+	switch {
+	case size >= o.Volume().Size():
 		err = resize()
+	case staging != "":
+		err = export.Of(o).WhileDetached(ctx, resize)
+	default:
+		err = b.whileUnused(ctx, rec, o, resize)
 	}
 	if err != nil {
 		return nil, naming.Named(err, rec)

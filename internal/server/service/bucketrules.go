@@ -16,6 +16,8 @@ type BucketGateway interface {
 	BucketRules(ctx context.Context, m catalog.Medium) (*atollv1.BucketRules, error)
 	// SetBucketRules fails if the bucket has another owner by now.
 	SetBucketRules(ctx context.Context, m catalog.Medium, r *atollv1.SetBucketRulesRequest) error
+	// ExpiringObjects counts what a lifecycle would delete. It runs at the bucket's primary.
+	ExpiringObjects(ctx context.Context, m catalog.Medium, lifecycle string) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
 // GetBucketRules implements api.S3.

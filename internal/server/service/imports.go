@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/primary/ingest"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
@@ -38,14 +39,37 @@ func (b *Backend) beginImportHere(ctx context.Context, rec catalog.Medium, r *at
 	if err != nil {
 		return nil, err
 	}
-	s, err := ingest.BeginImport(ctx, o, r)
+	var saved *atollv1.Version
+	s, err := ingest.BeginImport(ctx, o, r, func(ctx context.Context) (err error) {
+		if r.Backup {
+			saved, err = b.saveBeforeImport(ctx, rec, o)
+		}
+		return err
+	})
 	o.Release()
 	if err != nil {
 		return nil, err
 	}
 	name := naming.StagingExport(rec.Name, s.ID())
 	b.log.Info("import started", "medium", rec.ID, "name", rec.Name, "import", s.ID())
-	return &atollv1.BeginImportResponse{ImportId: s.ID(), Export: name, Urls: b.opts.URLs(rec, name, true)}, nil
+	return &atollv1.BeginImportResponse{ImportId: s.ID(), Export: name, Urls: b.opts.URLs(rec, name, true), Saved: saved}, nil
+}
+
+// saveBeforeImport saves the working state as a version. It returns nil for an empty volume.
+func (b *Backend) saveBeforeImport(ctx context.Context, rec catalog.Medium, o *mediaset.Handle) (*atollv1.Version, error) {
+	empty := true
+	err := o.Volume().Extents(ctx, 0, o.Volume().Size(), func(_ int64, hole bool) bool {
+		empty = hole
+		return empty
+	})
+	if err != nil || empty {
+		return nil, err
+	}
+	v, err := o.Volume().Backup(ctx, ingest.BeforeImport(versionProps(rec, nil)))
+	if err != nil {
+		return nil, err
+	}
+	return b.versionMessage(rec, o.State(), v, nil), nil
 }
 
 func (b *Backend) findToCommit(ctx context.Context, name string, r *atollv1.CommitImportRequest) (catalog.Medium, error) {

@@ -29,11 +29,15 @@ func (b *Backend) ListExpiringCopies(ctx context.Context, q *atollv1.ListExpirin
 	if err != nil {
 		return nil, err
 	}
+	return copiesMessage(copies), nil
+}
+
+func copiesMessage(copies []offsite.Copy) *atollv1.ListCopiesResponse {
 	out := &atollv1.ListCopiesResponse{Omitted: int32(max(len(copies)-maxListedCopies, 0))}
 	for _, c := range copies[:min(len(copies), maxListedCopies)] {
 		out.Copies = append(out.Copies, copyMessage(c))
 	}
-	return out, nil
+	return out
 }
 
 func (b *Backend) expiringWithRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) ([]offsite.Copy, error) {
@@ -76,7 +80,15 @@ func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv
 		if err != nil {
 			return nil, err
 		}
-		if recorded && before.Rule == "" && !q.GetOff() && keep != before.Keep {
+		if before.Rule != "" || q.GetOff() || keep == before.Keep {
+			continue
+		}
+		if !recorded { // A remote that was removed and added again has copies without records.
+			if recorded, err = b.hasCopies(ctx, remote, rec.ID); err != nil {
+				return nil, err
+			}
+		}
+		if recorded {
 			changed[rec.ID] = keep
 		}
 	}
@@ -88,4 +100,13 @@ func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv
 		return nil, err
 	}
 	return list.ExpiringWithSchedules(st, changed)
+}
+
+func (b *Backend) hasCopies(ctx context.Context, remote string, id atoll.MediumID) (bool, error) {
+	store, err := b.openStore(ctx, remote, false)
+	if err != nil {
+		return false, err
+	}
+	defer store.Close()
+	return store.HasCopies(ctx, b.cat.State(), id)
 }

@@ -34,6 +34,9 @@ func TestEveryRPCHasARow(t *testing.T) {
 			t.Errorf("%s needs a row in allRPCs and a type of request of its own: %v", procedure, err)
 			continue
 		}
+		if row.destroys == nil {
+			t.Errorf("%s: its row must say what it destroys: nothing, asStated, or a function that finds out", procedure)
+		}
 		if row.who == admins && row.rule != nil {
 			t.Errorf("%s: its rule is never asked", procedure)
 		}

@@ -535,7 +535,7 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 			return err
 		}
 		out.Exposed = b.exposedBy(ctx, rec, v.Number)
-		return export.Of(o).WhileDetached(ctx, func() error {
+		return b.whileUnused(ctx, rec, o, func() error {
 			if opts := undoVersion(rec, v, r.Backup); opts != nil {
 				saved, err := o.Backup(ctx, *opts)
 				if err != nil {

@@ -6,13 +6,15 @@ import { currentSession, sessionEnded } from './session.js'
 export class UserError extends Error {
   /**
    * @param {string} message
-   * @param {{code?: string, hint?: string, status?: number}} [details]
+   * @param {{code?: string, hint?: string, status?: number, loss?: string, lossItems?: string[]}} [details]
    */
-  constructor(message, { code = '', hint = '', status = 0 } = {}) {
+  constructor(message, { code = '', hint = '', status = 0, loss = '', lossItems = [] } = {}) {
     super(message)
     this.code = code // An example is NOT_EXIST.
     this.hint = hint
     this.status = status
+    this.loss = loss // The call would do this, and needs a confirmation.
+    this.lossItems = lossItems
   }
 }
 
@@ -32,9 +34,9 @@ export function responseError(status, text, sent) {
   if (status === 401 && sent === authorization()) window.dispatchEvent(new Event(sessionEnded))
   try {
     const body = JSON.parse(text)
-    const { code, hint } = body.error ?? body.details?.[0]?.debug ?? body
+    const { code, hint, loss, lossItems } = body.error ?? body.details?.[0]?.debug ?? body
     const message = (body.error?.message ?? body.message).replace(/: invalid argument$/, '')
-    return new UserError(message, { code, hint, status })
+    return new UserError(message, { code, hint, status, loss, lossItems })
   } catch {
     return new UserError(text.trim().slice(0, 200) || `HTTP status ${status}`, { status })
   }
@@ -72,15 +74,21 @@ export async function request(method, url, { body, headers, signal } = {}) {
 }
 
 /**
- * Makes a call of the control API.
+ * Makes a call of the control API. If the server wants a confirmation, it asks the user, and throws if they decline.
  * @param {string} procedure such as "VolumeService/GetVolume"
  * @param {object} [message]
  * @param {AbortSignal} [signal]
  * @returns {Promise<any>}
  */
 export async function call(procedure, message = {}, signal) {
-  const headers = { 'Content-Type': 'application/json' }
-  const response = await request('POST', '/atoll.v1.' + procedure, { body: JSON.stringify(message), headers, signal })
+  const send = (/** @type {Record<string, string>} */ headers) =>
+    request('POST', '/atoll.v1.' + procedure, { body: JSON.stringify(message), headers: { 'Content-Type': 'application/json', ...headers }, signal })
+  const response = await send({}).catch(async error => {
+    if (!(error instanceof UserError) || !error.loss) throw error
+    const { confirmLoss } = await import('./confirm.js') // Dialogs import this module.
+    if (!await confirmLoss(error.loss, error.lossItems)) throw new UserError('Nothing was changed.')
+    return send({ 'Atoll-Confirm': 'true' })
+  })
   return overNetwork(response.json())
 }
 

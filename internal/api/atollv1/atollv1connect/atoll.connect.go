@@ -5,7 +5,9 @@
 //        http://127.0.0.1:7400/atoll.v1.ClusterService/GetStatus
 //
 // Sizes are bytes. Times are RFC 3339 in JSON. Errors carry a Connect code and
-// an ErrorDetail with Atoll's own kind and a hint on what to do.
+// an ErrorDetail with Atoll's own kind and a hint on what to do. A call that
+// would destroy something besides its stated purpose fails as UNCONFIRMED, and
+// says what. It goes ahead with the header Atoll-Confirm: true.
 //
 // Who calls shows root's token (Authorization: Bearer) or a user's name and
 // password (Basic). Users may do what they like with what they own; what else
@@ -232,6 +234,9 @@ const (
 	VolumeServiceWatchFreezeProcedure = "/atoll.v1.VolumeService/WatchFreeze"
 	// VolumeServiceLogRecordProcedure is the fully-qualified name of the VolumeService's LogRecord RPC.
 	VolumeServiceLogRecordProcedure = "/atoll.v1.VolumeService/LogRecord"
+	// VolumeServiceFailWritersProcedure is the fully-qualified name of the VolumeService's FailWriters
+	// RPC.
+	VolumeServiceFailWritersProcedure = "/atoll.v1.VolumeService/FailWriters"
 	// VersionServiceCreateVersionProcedure is the fully-qualified name of the VersionService's
 	// CreateVersion RPC.
 	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
@@ -501,6 +506,9 @@ const (
 	// S3ServiceSetBucketRulesProcedure is the fully-qualified name of the S3Service's SetBucketRules
 	// RPC.
 	S3ServiceSetBucketRulesProcedure = "/atoll.v1.S3Service/SetBucketRules"
+	// S3ServiceListExpiringObjectsProcedure is the fully-qualified name of the S3Service's
+	// ListExpiringObjects RPC.
+	S3ServiceListExpiringObjectsProcedure = "/atoll.v1.S3Service/ListExpiringObjects"
 )
 
 // ClusterServiceClient is a client for the atoll.v1.ClusterService service.
@@ -1822,6 +1830,9 @@ type VolumeServiceClient interface {
 	// LogRecord has a medium's primary repeat its name, owner and settings in its log, where a restore of
 	// older metadata finds them. Servers call it.
 	LogRecord(context.Context, *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
+	// FailWriters has the answering server fail all later requests of a volume's plain, writable NBD connections.
+	// Servers call it before a restore or a shrink.
+	FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
 }
 
 // NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. By default, it
@@ -1949,6 +1960,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("LogRecord")),
 			connect.WithClientOptions(opts...),
 		),
+		failWriters: connect.NewClient[atollv1.FailWritersRequest, atollv1.FailWritersResponse](
+			httpClient,
+			baseURL+VolumeServiceFailWritersProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("FailWriters")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -1973,6 +1990,7 @@ type volumeServiceClient struct {
 	thawVolume          *connect.Client[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse]
 	watchFreeze         *connect.Client[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse]
 	logRecord           *connect.Client[atollv1.LogRecordRequest, atollv1.LogRecordResponse]
+	failWriters         *connect.Client[atollv1.FailWritersRequest, atollv1.FailWritersResponse]
 }
 
 // CreateVolume calls atoll.v1.VolumeService.CreateVolume.
@@ -2146,6 +2164,15 @@ func (c *volumeServiceClient) LogRecord(ctx context.Context, req *atollv1.LogRec
 	return nil, err
 }
 
+// FailWriters calls atoll.v1.VolumeService.FailWriters.
+func (c *volumeServiceClient) FailWriters(ctx context.Context, req *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
+	response, err := c.failWriters.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // VolumeServiceHandler is an implementation of the atoll.v1.VolumeService service.
 type VolumeServiceHandler interface {
 	// CreateVolume creates a medium.
@@ -2197,6 +2224,9 @@ type VolumeServiceHandler interface {
 	// LogRecord has a medium's primary repeat its name, owner and settings in its log, where a restore of
 	// older metadata finds them. Servers call it.
 	LogRecord(context.Context, *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
+	// FailWriters has the answering server fail all later requests of a volume's plain, writable NBD connections.
+	// Servers call it before a restore or a shrink.
+	FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
 }
 
 // NewVolumeServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -2320,6 +2350,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("LogRecord")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceFailWritersHandler := connect.NewUnaryHandlerSimple(
+		VolumeServiceFailWritersProcedure,
+		svc.FailWriters,
+		connect.WithSchema(volumeServiceMethods.ByName("FailWriters")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.VolumeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case VolumeServiceCreateVolumeProcedure:
@@ -2360,6 +2396,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceWatchFreezeHandler.ServeHTTP(w, r)
 		case VolumeServiceLogRecordProcedure:
 			volumeServiceLogRecordHandler.ServeHTTP(w, r)
+		case VolumeServiceFailWritersProcedure:
+			volumeServiceFailWritersHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -2443,6 +2481,10 @@ func (UnimplementedVolumeServiceHandler) WatchFreeze(context.Context, *atollv1.W
 
 func (UnimplementedVolumeServiceHandler) LogRecord(context.Context, *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.LogRecord is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FailWriters is not implemented"))
 }
 
 // VersionServiceClient is a client for the atoll.v1.VersionService service.
@@ -5922,6 +5964,8 @@ type S3ServiceClient interface {
 	// SetBucketRules replaces or deletes one of them, with the checks of S3's PutBucketPolicy,
 	// PutBucketLifecycleConfiguration or PutBucketCors.
 	SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error)
+	// ListExpiringObjects counts the objects and noncurrent versions that a lifecycle would delete sooner than the present one.
+	ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
 // NewS3ServiceClient constructs a client for the atoll.v1.S3Service service. By default, it uses
@@ -5965,16 +6009,23 @@ func NewS3ServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...c
 			connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
 			connect.WithClientOptions(opts...),
 		),
+		listExpiringObjects: connect.NewClient[atollv1.ListExpiringObjectsRequest, atollv1.ListExpiringObjectsResponse](
+			httpClient,
+			baseURL+S3ServiceListExpiringObjectsProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("ListExpiringObjects")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // s3ServiceClient implements S3ServiceClient.
 type s3ServiceClient struct {
-	createAccessKey *connect.Client[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse]
-	listAccessKeys  *connect.Client[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse]
-	revokeAccessKey *connect.Client[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey]
-	getBucketRules  *connect.Client[atollv1.GetBucketRulesRequest, atollv1.BucketRules]
-	setBucketRules  *connect.Client[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse]
+	createAccessKey     *connect.Client[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse]
+	listAccessKeys      *connect.Client[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse]
+	revokeAccessKey     *connect.Client[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey]
+	getBucketRules      *connect.Client[atollv1.GetBucketRulesRequest, atollv1.BucketRules]
+	setBucketRules      *connect.Client[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse]
+	listExpiringObjects *connect.Client[atollv1.ListExpiringObjectsRequest, atollv1.ListExpiringObjectsResponse]
 }
 
 // CreateAccessKey calls atoll.v1.S3Service.CreateAccessKey.
@@ -6022,6 +6073,15 @@ func (c *s3ServiceClient) SetBucketRules(ctx context.Context, req *atollv1.SetBu
 	return nil, err
 }
 
+// ListExpiringObjects calls atoll.v1.S3Service.ListExpiringObjects.
+func (c *s3ServiceClient) ListExpiringObjects(ctx context.Context, req *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+	response, err := c.listExpiringObjects.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // S3ServiceHandler is an implementation of the atoll.v1.S3Service service.
 type S3ServiceHandler interface {
 	// CreateAccessKey makes a key. Its response is the only one that has the secret.
@@ -6035,6 +6095,8 @@ type S3ServiceHandler interface {
 	// SetBucketRules replaces or deletes one of them, with the checks of S3's PutBucketPolicy,
 	// PutBucketLifecycleConfiguration or PutBucketCors.
 	SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error)
+	// ListExpiringObjects counts the objects and noncurrent versions that a lifecycle would delete sooner than the present one.
+	ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
 // NewS3ServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -6074,6 +6136,12 @@ func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (s
 		connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
 		connect.WithHandlerOptions(opts...),
 	)
+	s3ServiceListExpiringObjectsHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceListExpiringObjectsProcedure,
+		svc.ListExpiringObjects,
+		connect.WithSchema(s3ServiceMethods.ByName("ListExpiringObjects")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.S3Service/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case S3ServiceCreateAccessKeyProcedure:
@@ -6086,6 +6154,8 @@ func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (s
 			s3ServiceGetBucketRulesHandler.ServeHTTP(w, r)
 		case S3ServiceSetBucketRulesProcedure:
 			s3ServiceSetBucketRulesHandler.ServeHTTP(w, r)
+		case S3ServiceListExpiringObjectsProcedure:
+			s3ServiceListExpiringObjectsHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -6113,4 +6183,8 @@ func (UnimplementedS3ServiceHandler) GetBucketRules(context.Context, *atollv1.Ge
 
 func (UnimplementedS3ServiceHandler) SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.SetBucketRules is not implemented"))
+}
+
+func (UnimplementedS3ServiceHandler) ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.ListExpiringObjects is not implemented"))
 }

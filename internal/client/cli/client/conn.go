@@ -65,7 +65,8 @@ func (a *App) AddFlags(root *cobra.Command) {
 	f.BoolVar(&a.noProgress, "no-progress", false, "suppress progress")
 	DurationVar(f, &a.Timeout, "timeout", 60*time.Second, "how long to wait for the server without progress")
 	a.timeoutFlag = f.Lookup("timeout")
-	root.PersistentPreRunE = func(*cobra.Command, []string) error {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		a.askForLosses(cmd)
 		switch a.format {
 		case "":
 		case "plain":

@@ -359,7 +359,7 @@ func (r *rbdCall) resize() error {
 		}
 		var err error
 		if cli.RoundUp(size) != v.SizeBytes {
-			_, err = c.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: s.Name, SizeBytes: cli.RoundUp(size), Shrink: true})
+			_, err = c.Volumes.ResizeVolume(api.Confirmed(ctx), &atollv1.ResizeVolumeRequest{Name: s.Name, SizeBytes: cli.RoundUp(size), Shrink: true})
 		}
 		if err == nil {
 			err = cli.KeepSize(ctx, c, s.Name, v.Properties, size)

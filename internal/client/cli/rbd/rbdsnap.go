@@ -197,7 +197,7 @@ func (r *rbdCall) snapRollback() error {
 			err = syscall.ENOENT
 		}
 		if err == nil {
-			_, err = c.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: cli.Numbered(s.Name, v)})
+			_, err = c.Versions.RestoreVersion(api.Confirmed(ctx), &atollv1.RestoreVersionRequest{Name: cli.Numbered(s.Name, v)})
 		}
 		if err == nil {
 			err = cli.KeepSize(ctx, c, s.Name, vol.Properties, cli.ExactSize(v.Properties, v.SizeBytes))

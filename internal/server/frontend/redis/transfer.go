@@ -160,14 +160,20 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 	}
 	release, err := s.gateway.ReserveImport(ctx)
 	defer release()
-	if err == nil && !q.Overwrite { // This check runs before the database's clients are disturbed.
+	if err == nil { // This check runs before the database's clients are disturbed.
 		err = resp.CheckEmpty(ctx, local.Engine.(*db.DB))
 	}
-	if err == nil {
-		_, err = ingest.ImportDatabase(ctx, &local.EngineHandle, func(d *db.DB) (err error) {
-			done, err = s.gateway.Import(ctx, d, resp.ImportOptions{Database: q.Number, Overwrite: q.Overwrite, Lossy: q.Lossy}, conn.NextFile)
-			return err
-		})
+	load := func(d *db.DB) (err error) {
+		done, err = s.gateway.Import(ctx, d, resp.ImportOptions{Database: q.Number, Overwrite: q.Overwrite, Lossy: q.Lossy}, conn.NextFile)
+		return err
+	}
+	var saved uint64
+	switch {
+	case err == nil:
+		_, err = ingest.ImportDatabase(ctx, &local.EngineHandle, load)
+		s.noteImport(ctx, local.Rec.Name, q.Overwrite, err)
+	case q.Overwrite && (errors.Is(err, resp.ErrNotEmpty) || errors.Is(err, atoll.ErrCorrupt)):
+		saved, err = ingest.OverwriteDatabase(ctx, &local.EngineHandle, load)
 		s.noteImport(ctx, local.Rec.Name, q.Overwrite, err)
 	}
 	switch {
@@ -179,7 +185,7 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 		err = api.WithHint(err, "--lossy imports the data without it")
 	}
 	return dbtransfer.Result{Database: done.Database, Keys: done.Keys, Libraries: done.Libraries, Commands: done.Commands, ExpiredKeys: done.Expired,
-		SkippedDatabases: done.Skipped, LostIdempotenceIDs: done.IdempotenceIDs, LostModuleRecords: done.ModuleRecords}, err
+		SkippedDatabases: done.Skipped, LostIdempotenceIDs: done.IdempotenceIDs, LostModuleRecords: done.ModuleRecords, Saved: saved}, err
 }
 
 func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn, nc net.Conn) (dbtransfer.Result, error) {

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
 // BucketRules implements service.BucketGateway.
@@ -42,6 +44,23 @@ func (f *Frontend) SetBucketRules(ctx context.Context, m catalog.Medium, r *atol
 		return err
 	}
 	return f.gateway.SetDocument(ctx, bucket, gateway.Part(r.Part), r.Text, r.Revision)
+}
+
+// ExpiringObjects implements service.BucketGateway.
+func (f *Frontend) ExpiringObjects(ctx context.Context, m catalog.Medium, lifecycle string) (*atollv1.ListExpiringObjectsResponse, error) {
+	bucket, err := backend{f}.bucketIn(m)
+	if err := cmp.Or(err, mediaset.RefuseReceiving(m)); err != nil {
+		return nil, err
+	}
+	e, err := f.gateway.PreviewLifecycle(mediaset.AsVisit(ctx), bucket, lifecycle)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListExpiringObjectsResponse{Objects: e.Objects, Bytes: e.Bytes, Partial: e.Partial}
+	for _, key := range e.Keys {
+		out.Keys = append(out.Keys, strings.ToValidUTF8(key, "\uFFFD"))
+	}
+	return out, nil
 }
 
 // bucketIn returns the bucket that a record describes, with its rules.

@@ -40,25 +40,6 @@ import { noteList } from './tasks.js'
 const namesIn = (text, known) => text.split(/\r?\n/).map(line => known?.includes(line) ? line : line.trim()).filter(Boolean)
 
 /**
- * Asks before a change deletes copies, and throws if the user declines.
- * @param {object} rule a request to set the rule
- */
-async function confirmDeletions(rule) {
-  /** @type {{copies?: Array<{name: string, version: string}>, omitted?: number}} */
-  const { copies = [], omitted = 0 } = await call('RemoteService/ListExpiringCopies', { rule })
-  if (copies.length === 0) return
-  const confirmed = await ask({
-    title: `Permanently delete ${plural(copies.length + omitted, 'copy', 'copies')}?`,
-    note: 'The changed rule no longer keeps them. They include:',
-    body: noteList(copies.slice(0, 10).map(copy => `${copy.name}@${copy.version}`)),
-    button: 'Delete',
-    danger: true,
-    run: () => {},
-  })
-  if (!confirmed) throw new UserError('The rule was not changed.')
-}
-
-/**
  * Adds a rule or, if the given one has a name, changes it.
  * @param {Partial<Rule>} rule
  * @param {string[]} remotes the choice for a new rule
@@ -93,7 +74,6 @@ function editRule(rule, remotes) {
       const all = paths.length === 0
       const keepDeleted = deletedFor ? `${await parseSeconds(deletedFor)}s` : undefined
       const request = { name, remote, paths, all, keep, exclude, at, timeZone, keepDeleted, lock: rule.lock }
-      await confirmDeletions(request)
       const { notes } = await call('RemoteService/SetRemoteRule', request)
       toast(`Saved the rule ${name}.`, atoll('remote rule set', [name, remote, ...all ? [] : paths], all && '--all', '--keep', keep,
         exclude.flatMap(path => ['--exclude', path]), at && ['--at', at], timeZone && ['--time-zone', timeZone], deletedFor && ['--keep-deleted', deletedFor],

@@ -1,0 +1,126 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/server/maintenance"
+)
+
+// This file has the losses of the calls that change how long versions, copies and objects are kept.
+
+// unlisted is the loss of a change that remains possible while its medium does not open, or its primary cannot be
+// asked. An error of the request itself is returned as it is.
+func unlisted(summary string, err error) (*api.Loss, error) {
+	ofRequest := []error{atoll.ErrInvalid, atoll.ErrNotExist, atoll.ErrDenied, atoll.ErrReadOnly, atoll.ErrTooLarge, atoll.ErrUnsupported}
+	if api.Hint(err) != api.HintOlderServer && slices.ContainsFunc(ofRequest, func(kind error) bool { return errors.Is(err, kind) }) {
+		return nil, err
+	}
+	return &api.Loss{Summary: summary, Items: []string{cannotList(err)}}, nil
+}
+
+func cannotList(err error) string { return fmt.Sprintf("they cannot be listed: %v", err) }
+
+func (b *Backend) scheduleLoss(ctx context.Context, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
+	rules, err := settings.ParseSchedule(q.Schedule)
+	if err != nil || len(rules) == 0 {
+		return nil, nil // The call reports the error. Without a schedule all versions stay.
+	}
+	rec, err := naming.Find(ctx, b.cat, q.Name)
+	if err != nil {
+		return nil, err
+	}
+	s := settings.Of(rec)
+	change := maintenance.ScheduleChange{After: rules, StopsSkipping: s.SkipUnchanged && q.SkipUnchanged != nil && !*q.SkipUnchanged}
+	change.Before, _ = settings.ParseSchedule(s.Schedule) // It was checked when it was set.
+	if change.KeepsAll() {
+		return nil, nil
+	}
+	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+	if err != nil {
+		return unlisted("delete the versions that the new schedule does not keep", err)
+	}
+	var items []string
+	for _, v := range change.Dropped(list.Versions, b.cat.Clock().Read()) {
+		items = append(items, api.VersionItem(rec.Name, v.Number, v.Time.AsTime()))
+	}
+	return api.NewLoss("permanently delete "+api.Counted(len(items), "version", "versions"), items, len(items)), nil
+}
+
+func (b *Backend) remoteScheduleLoss(ctx context.Context, q *atollv1.SetRemoteScheduleRequest) (*api.Loss, error) {
+	copies, err := b.expiringWithSchedules(ctx, []*atollv1.SetRemoteScheduleRequest{q})
+	return api.LossOfCopies(copiesMessage(copies)), err
+}
+
+func (b *Backend) ruleLoss(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*api.Loss, error) {
+	copies, err := b.expiringWithRule(ctx, q)
+	return api.LossOfCopies(copiesMessage(copies)).And(lockLoss(b.cat.State().RemoteRules[q.Name], q)), err
+}
+
+// lockLoss is the loss of a rule's locks if q replaces it. q is nil if the rule is removed.
+func lockLoss(rule catalog.RemoteRule, q *atollv1.SetRemoteRuleRequest) *api.Loss {
+	switch lock := q.GetLock().AsDuration(); {
+	case lock >= rule.Lock:
+		return nil
+	case lock > 0:
+		return &api.Loss{Summary: fmt.Sprintf("shorten the locks of rule %q from %s to %s", rule.Name, atoll.FormatDuration(rule.Lock), atoll.FormatDuration(lock))}
+	}
+	return &api.Loss{Summary: fmt.Sprintf("let the locks of rule %q run out", rule.Name)}
+}
+
+func (b *Backend) rulePauseLoss(ctx context.Context, q *atollv1.UpdateRemoteRuleRequest) (*api.Loss, error) {
+	if !q.GetPaused() {
+		return nil, nil
+	}
+	return b.lossWithoutRule(ctx, q.Name)
+}
+
+func (b *Backend) ruleRemovalLoss(ctx context.Context, q *atollv1.RemoveRemoteRuleRequest) (*api.Loss, error) {
+	loss, err := b.lossWithoutRule(ctx, q.Name)
+	return loss.And(lockLoss(b.cat.State().RemoteRules[q.Name], nil)), err
+}
+
+// lossWithoutRule is for a rule whose media may return to wider rules, which then thin their own old copies of them.
+func (b *Backend) lossWithoutRule(ctx context.Context, name string) (*api.Loss, error) {
+	st := b.cat.State()
+	rule, exists := st.RemoteRules[name]
+	if !exists || rule.Paused || len(st.RulesFor(rule.Remote)) < 2 {
+		return nil, nil
+	}
+	list, err := b.listStore(ctx, rule.Remote)
+	if err != nil { // A rule can be ended whatever is wrong with its store.
+		return &api.Loss{Summary: "let other rules delete their old copies of this rule's media", Items: []string{cannotList(err)}}, nil
+	}
+	copies, err := list.ExpiringWithoutRule(st, name)
+	return api.LossOfCopies(copiesMessage(copies)), err
+}
+
+func (b *Backend) bucketRulesLoss(ctx context.Context, q *atollv1.SetBucketRulesRequest) (*api.Loss, error) {
+	if q.Part != "lifecycle" || q.Text == "" {
+		return nil, nil
+	}
+	r, err := b.ListExpiringObjects(ctx, &atollv1.ListExpiringObjectsRequest{Name: q.Name, Lifecycle: q.Text})
+	if err != nil {
+		return unlisted("delete the objects that the rules cover as they expire", err)
+	}
+	what := fmt.Sprintf("%s (%s) of bucket %q", api.Counted(int(r.Objects), "object", "objects"), atoll.FormatSize(r.Bytes), q.Name)
+	if r.Partial {
+		return &api.Loss{Summary: "delete at least " + what + " as they expire; there are too many to count", Items: r.Keys}, nil
+	}
+	return api.NewLoss("delete "+what+" as they expire", r.Keys, int(r.Objects)), nil
+}
+
+// ListExpiringObjects implements api.S3.
+func (b *Backend) ListExpiringObjects(ctx context.Context, q *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+	return atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+		return b.opts.Buckets.ExpiringObjects(ctx, rec, q.Lifecycle)
+	})
+}
