@@ -124,6 +124,7 @@ func TestPages(t *testing.T) {
 	server.listensOn("127.0.0.1:2049", "127.0.0.1:3260", "127.0.0.1:445")
 	server.fails("setpriv --reuid alice nfs-ls 'nfs://127.0.0.1/photos?version=4'", "NFS4ERR_NOENT") // Its port is not privileged.
 	server.fails("nfs-cp /etc/hostname 'nfs://127.0.0.1/photos/a?version=4'", "NFS4ERR_ACCESS")
+	server.fails("setpriv --reuid alice bash -c ': </dev/tcp/127.0.0.1/3260'", "Connection refused")
 	checkRefusals(server)
 
 	s.followAll(otherMachines)
