@@ -21,5 +21,6 @@
 // only the clients that are Trusted.
 //
 // Users are records of the catalog. Hashing a password takes 19 MiB, so all of it goes
-// through a few slots, and a password that was right is remembered as a keyed hash.
+// through a few slots, and a password that was right is remembered as a keyed hash. Every check of a password takes
+// its turn among the attempts with that name from that address, and wrong ones space the turns out (guesses).
 package auth
