@@ -301,7 +301,9 @@ func (c *conn) client(_ *db.Tx, a [][]byte) {
 		}
 	case is(sub, "setinfo") && len(a) == 4:
 		c.setInfo(a[2], a[3])
-	case (is(sub, "no-evict") || is(sub, "no-touch")) && len(a) == 3: // nothing is evicted, and no access is timed
+	case is(sub, "no-evict") && len(a) == 3 && is(a[2], "on"):
+		c.fail("ERR CLIENT NO-EVICT ON is not supported by Atoll, which disconnects any stalled client whose memory others wait for")
+	case (is(sub, "no-evict") || is(sub, "no-touch")) && len(a) == 3: // no access is timed
 		if is(a[2], "on") || is(a[2], "off") {
 			c.ok()
 		} else {
@@ -497,7 +499,10 @@ func (c *conn) clientKill(a [][]byte) {
 		}
 		for i := 0; i < len(a); i += 2 {
 			if is(a[i], "skipme") {
-				skip = is(a[i+1], "yes")
+				if skip = is(a[i+1], "yes"); !skip && !is(a[i+1], "no") {
+					c.fail(msgSyntax)
+					return
+				}
 			} else if is(a[i], "id") {
 				if id, ok := db.ParseInt(a[i+1]); !ok || id <= 0 {
 					c.fail("ERR client-id should be greater than 0")
@@ -560,123 +565,6 @@ func (c *conn) clientKill(a [][]byte) {
 	default:
 		c.ok()
 	}
-}
-
-// defaultConfig is what tools ask for. Setting most of it changes nothing: Atoll
-// has no use for it, and takes it so that tools go on.
-func defaultConfig(maxClients int) map[string]string {
-	return map[string]string{
-		"maxclients": strconv.Itoa(maxClients), "databases": strconv.Itoa(databases), "port": "6380", "bind": "127.0.0.1",
-		"save": "", "appendonly": "yes", "appendfsync": "always", "dir": "/", "dbfilename": "", "timeout": "0", "tcp-keepalive": "300",
-		"maxmemory": "0", "maxmemory-policy": "noeviction", "maxmemory-samples": "5", "notify-keyspace-events": "",
-		"hash-max-listpack-entries": "512", "hash-max-listpack-value": "64", "hash-max-ziplist-entries": "512", "hash-max-ziplist-value": "64",
-		"list-max-listpack-size": "-2", "list-max-ziplist-size": "-2", "list-compress-depth": "0", "set-max-intset-entries": "512",
-		"stream-node-max-entries": "100", "stream-node-max-bytes": "4096", "zset-max-listpack-entries": "128", "zset-max-listpack-value": "64", "zset-max-ziplist-entries": "128", "zset-max-ziplist-value": "64",
-		"proto-max-bulk-len": strconv.Itoa(maxBulk), "client-query-buffer-limit": strconv.Itoa(maxRequest), "sanitize-dump-payload": "no",
-		"lua-time-limit": "5000", "busy-reply-threshold": "5000", "min-slaves-to-write": "0", "min-slaves-max-lag": "10", "min-replicas-to-write": "0",
-		"slowlog-log-slower-than": "10000", "slowlog-max-len": "128", "latency-monitor-threshold": "0", "activerehashing": "yes", "hz": "10",
-		"lazyfree-lazy-user-del": "no", "lazyfree-lazy-expire": "no", "lazyfree-lazy-eviction": "no", "lazyfree-lazy-user-flush": "no", "lazyfree-lazy-server-del": "no",
-		"client-output-buffer-limit": "normal 268435456 0 0 pubsub 33554432 0 0", "requirepass": "", "io-threads": "1", "cluster-enabled": "no",
-		"auto-aof-rewrite-percentage": "100", "aof-use-rdb-preamble": "yes", "rdbcompression": "yes", "close-on-oom": "yes", "maxmemory-clients": "0",
-		"appendfilename": "", "repl-diskless-sync": "yes", "repl-diskless-sync-delay": "0", "loglevel": "notice", "unixsocket": "", "tcp-backlog": "511",
-		"tracking-table-max-keys": "1000000",
-	}
-}
-
-func (c *conn) configure(_ *db.Tx, a [][]byte) {
-	s := c.l.s
-	switch sub := a[1]; {
-	case is(sub, "get") && len(a) > 2:
-		found := make(map[string]string)
-		for name, value := range s.config {
-			for _, p := range a[2:] {
-				if glob(bytes.ToLower(p), []byte(name)) {
-					found[name] = value
-				}
-			}
-		}
-		names := make([]string, 0, len(found))
-		for name := range found {
-			names = append(names, name)
-		}
-		sort.Strings(names)
-		c.mapping(len(names))
-		for _, name := range names {
-			c.text(name)
-			c.text(found[name])
-		}
-	case is(sub, "set") && len(a) > 3 && len(a)%2 == 0:
-		if !c.mayAdmin(sub) {
-			return
-		}
-		for i := 2; i < len(a); i += 2 {
-			if _, ok := s.config[string(bytes.ToLower(a[i]))]; !ok {
-				c.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + string(a[i]) + "'")
-				return
-			}
-		}
-		for i := 2; i < len(a); i += 2 {
-			if !c.setConfig(string(bytes.ToLower(a[i])), string(a[i+1])) {
-				return
-			}
-		}
-		c.ok()
-		c.awaitLinks(s.o.Trusted)
-	case is(sub, "resetstat") && len(a) == 2:
-		c.survey(func(*survey) { // so that what other servers have counted until now is left out too
-			c.running.calls-- // this one counts after the reset, as in Redis
-			s.resetStats(c.stats())
-			c.running.calls++
-			c.ok()
-		})
-	case is(sub, "rewrite") && len(a) == 2:
-		c.ok()
-	case is(sub, "help"):
-		c.help("CONFIG", "GET <pattern>", "RESETSTAT", "SET <directive> <value>")
-	default:
-		c.subcommand(a)
-	}
-}
-
-func (c *conn) setConfig(name, value string) bool {
-	s := c.l.s
-	if name == "notify-keyspace-events" {
-		for _, r := range value {
-			if !strings.ContainsRune("KEg$lshzxetdmnA", r) {
-				c.fail("ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
-				return false
-			}
-		}
-		if strings.Contains(value, "A") {
-			value = "A" + strings.Map(func(r rune) rune {
-				if strings.ContainsRune("KEmn", r) {
-					return r
-				}
-				return -1
-			}, value)
-		}
-	}
-	if _, err := strconv.Atoi(s.config[name]); err == nil && !measure(value) {
-		c.fail("ERR CONFIG SET failed (possibly related to argument '" + name + "') - argument must be a number or a memory value")
-		return false
-	}
-	s.changeSetting(name, value)
-	return true
-}
-
-// measure reports whether a value is a number, or one with a unit such as mb.
-func measure(value string) bool { return parseMeasure(value) >= 0 || value == "-1" || value == "-2" }
-
-// parseMeasure reads a number with or without a unit, -1 if it is none.
-func parseMeasure(value string) int64 {
-	value = strings.ToLower(value)
-	digits := strings.TrimRight(value, "kmgb")
-	n, err := strconv.ParseInt(digits, 10, 64)
-	unit, ok := map[string]int64{"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 1e6, "mb": 1 << 20, "g": 1e9, "gb": 1 << 30}[value[len(digits):]]
-	if err != nil || !ok || n < 0 || n > 1<<62/unit {
-		return -1
-	}
-	return n * unit
 }
 
 func (c *conn) help(name string, lines ...string) {
@@ -961,7 +849,9 @@ func (c *conn) waitDurable(_ *db.Tx, a [][]byte) {
 }
 
 func (c *conn) save(_ *db.Tx, a [][]byte) {
-	if is(a[0], "save") {
+	if len(a) > 2 || len(a) == 2 && !is(a[1], "schedule") {
+		c.fail(msgSyntax)
+	} else if is(a[0], "save") {
 		c.ok() // everything is on the disks already
 	} else if c.multi != nil {
 		c.status("Background saving scheduled")
