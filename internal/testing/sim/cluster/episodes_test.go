@@ -65,8 +65,10 @@ func (w *world) finish() {
 }
 
 func (w *world) episode(trouble func(*world)) {
-	w.backUpCatalog()
-	w.takeSnapshot()
+	w.withRight(func() {
+		w.backUpCatalog()
+		w.takeSnapshot()
+	})
 	for len(w.media) < 2 {
 		w.within(requestLimit, "create a medium", func() error { return errorOf(w.createMedium()) })
 	}

@@ -233,9 +233,11 @@ func (w *world) finishReconciliation() {
 		}
 		return err
 	})
+	w.reviewAccess()
 	w.within(w.plan.recovery, "resume deletion", func() error {
 		return errorOf(call(w, w.api().Cluster.ResumeDeletion, &atollv1.ResumeDeletionRequest{}))
 	})
+	w.checkEndedRights()
 }
 
 // cloneServer starts a copy of a running machine at another address, perhaps one from which the original cannot be

@@ -50,6 +50,8 @@ type world struct {
 	// stay degraded until there are enough for that code.
 	codedOnOneHost bool
 
+	endedRights []endedRight // No restore or revert may bring one back.
+
 	media             []*medium
 	s3Key, s3Secret   string
 	keys              []string // These are the names of the cluster keys, the newest first.
