@@ -23,6 +23,10 @@ import (
 // sortBatch is how many existing entries get their second key at once.
 const sortBatch = 1000
 
+// bucketMode is the mode of a new bucket's root directory. Nobody chooses the mode of an object, so on a mount this
+// is what keeps other users from reading it.
+const bucketMode = 0o700
+
 // bucket is what an index knows of being one.
 type bucket struct {
 	on       atomic.Bool   // on changes under FS.gate.
@@ -76,6 +80,9 @@ func (f *FS) BecomeBucket() error {
 	if err := f.index.prepare(); err != nil {
 		return err
 	}
+	if err := f.closeUnusedRoot(); err != nil {
+		return err
+	}
 	f.gate.Lock()
 	defer f.gate.Unlock()
 	if f.isBucket() {
@@ -91,6 +98,15 @@ func (f *FS) BecomeBucket() error {
 	f.index.bucket.on.Store(true)
 	f.index.bucket.unsorted <- struct{}{}
 	return nil
+}
+
+// closeUnusedRoot treats a file system that nobody has changed yet as a new bucket. Any other may have readers who rely on its mode.
+func (f *FS) closeUnusedRoot() error {
+	root, err := f.trash.c.Attr(Root)
+	if err == nil && root.Ctime == root.Btime && root.Mode != modeDir|bucketMode {
+		_, err = f.trash.c.SetAttr(f.open, Root, Set{Fields: SetMode, Mode: bucketMode})
+	}
+	return err
 }
 
 // newStamp draws a change stamp. A counter would not do: after a crash or a restore it would repeat

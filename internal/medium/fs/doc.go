@@ -70,6 +70,7 @@
 //	    reads or changes that file, and before a version is taken, or else the mount cannot recover.
 //	F20 A version of an object keeps its key and its data until a call for that key deletes it, and none does
 //	    while the version is locked.
+//	F21 So does an object that the bucket held when versioning was enabled.
 //
 // # Locks
 //

@@ -25,10 +25,12 @@ const (
 // do not see it, so copying a file's attributes does not freeze the copy.
 const flagsAttr = "trusted.atoll.flags"
 
-// flagsOf returns the flags of a locked inode. A file that is an object's version is immutable (F20).
+// flagsOf returns the flags of a locked inode. A file that versioning keeps is immutable (F20, F21).
 func (f *FS) flagsOf(in *inode) (Flags, error) {
-	if in.rec.Sequence != 0 && !in.isDir() {
-		return Immutable, nil
+	if !in.isDir() {
+		if kept, err := f.isKept(in); kept || err != nil {
+			return Immutable, err
+		}
 	}
 	return f.storedFlags(in)
 }
@@ -114,6 +116,16 @@ func (c *Client) Flags(ino uint64) (Flags, error) {
 	return c.f.flagsOf(in)
 }
 
+// StoredFlags is Flags without what versioning adds.
+func (c *Client) StoredFlags(ino uint64) (Flags, error) {
+	in, err := c.f.enterInode(ino)
+	if err != nil {
+		return 0, err
+	}
+	defer c.f.exitInode(in)
+	return c.f.storedFlags(in)
+}
+
 // SetFlags replaces an inode's flags, and returns ErrUnsupported for unknown ones. The caller checks that its
 // user is privileged. Clearing all flags needs no free space.
 func (c *Client) SetFlags(ino uint64, flags Flags) error {
@@ -126,8 +138,10 @@ func (c *Client) SetFlags(ino uint64, flags Flags) error {
 		}
 	}
 	return c.editXattr(ino, flagsAttr, func(in *inode, _ []byte, _ bool, b *batch) error {
-		if in.rec.Sequence != 0 && !in.isDir() {
-			return ErrPerm
+		if !in.isDir() && c.f.forbidStored(in) == nil { // Flags from before versioning can be cleared, or S3 could never delete the file.
+			if err := c.f.forbidKept(in); err != nil {
+				return err
+			}
 		}
 		if flags == 0 {
 			b.delete(attrKey(ino, flagsAttr))

@@ -25,6 +25,8 @@ import (
 //	                 highest version number up to which that holds; earlier releases ignore and keep it
 //	h                in format 4: versioning (1: 1 enabled, 2 suspended), Object Lock (1), the default retention's
 //	                 mode (1), days (2) and years (2), and the medium for which Object Lock was configured (8)
+//	V                in format 4: inode numbers below this one (8) are older than versioning; 1 (1) if that is only
+//	                 an upper bound; release 0.5.0 ignores and keeps it
 //	y key            an object's key that has versions: highest sequence number, that of the null version
 //	                 or 0, and how many versions there are (8 each)
 //	w key 0 number   a version that is not at its key's path, by its inverted sequence number: inode (8),
@@ -79,6 +81,7 @@ const (
 	keyArrival   = 'z'
 
 	keyVersioning = 'h'
+	keyStart      = 'V'
 	keyObject     = 'y'
 	keyHistory    = 'w'
 

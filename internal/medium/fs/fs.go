@@ -51,6 +51,8 @@ type Options struct {
 
 	// UID and GID own the root directory of a new file system.
 	UID, GID uint32
+	// Bucket closes the root directory of a new file system to all other users.
+	Bucket bool
 
 	// Space is a bound besides the cluster's free space, such as the medium's quota: how many
 	// bytes may be in the file system and how many more still fit. Nil for none.
@@ -220,6 +222,9 @@ func (f *FS) load(ctx context.Context) error {
 	}
 	f.first = uint64(next)
 	f.next.Store(f.first)
+	if err := f.loadStart(); err != nil {
+		return err
+	}
 	if format == format1 && !f.opts.ReadOnly && !f.opts.Older {
 		err := f.index.prepare() // if it can: an upgrade may be large
 		if err == nil {
@@ -269,6 +274,9 @@ func (f *FS) checkBlank(ctx context.Context) error {
 func (f *FS) format(ctx context.Context) error {
 	now := time.Now().UnixNano()
 	root := record{mode: modeDir | 0o755, uid: f.opts.UID, gid: f.opts.GID, nlink: 2, parent: Root, atime: now, mtime: now, ctime: now, btime: now}
+	if f.opts.Bucket {
+		root.mode = modeDir | bucketMode
+	}
 	f.next.Store(Root + 1)
 	b := f.index.batch()
 	k := key1(keyInode, Root)
@@ -301,6 +309,7 @@ func (f *FS) newIno(b *batch) uint64 {
 	n := f.next.Add(1) - 1
 	if n%step == 0 || n < f.first+step {
 		b.set([]byte{keyNext}, count(int64(n/step+2)*step))
+		f.keepLateStart(b)
 	}
 	return n
 }

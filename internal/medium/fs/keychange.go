@@ -42,6 +42,8 @@ type KeyTarget struct {
 	Bypassed *bool
 	// SpareFile makes DeleteVersion return ErrDenied where it would turn a mount's file into a version.
 	SpareFile bool
+	// OwnPermissions keeps PutVersion from giving the file those of the version that it replaces.
+	OwnPermissions bool
 	// Planned, unless 0, is from PlanVersion. PutVersion gives it to the new version, or returns ErrOvertaken.
 	Planned uint64
 }
@@ -56,6 +58,7 @@ func (t KeyTarget) allow(k *keyChange, in, newest *inode) error {
 	o := k.describe(in, newest)
 	if c := k.copied; o.Ino == c.Ino && o.Stamp == c.Stamp && o.Size == c.Size && o.Mtime == k.original.Mtime {
 		o.Attr, o.Stamp, o.Label = k.original.Attr, k.original.Stamp, k.original.Label // A condition is about the file that the caller knew.
+		o.DateAsVersion(k.renamed)
 	}
 	return t.Allow(&o)
 }
@@ -114,7 +117,7 @@ func (c *Client) PutVersion(ctx context.Context, ino uint64, label string, lock 
 			return err
 		}
 		var kept *permissions
-		if in != nil && k.current != nil {
+		if in != nil && k.current != nil && !t.OwnPermissions {
 			p, err := k.f.permissionsOf(k.current)
 			if err != nil {
 				return err
@@ -401,7 +404,7 @@ func (c *Client) separate(ctx context.Context, dir uint64, name string, done *gr
 	if err := cmp.Or(err, c.KeepAttributes(old.Ino, a.Ino, false), c.RestoreObject(a.Ino, old)); err != nil {
 		return err
 	}
-	copied, err := c.Publish(ctx, a.Ino, old.Label, Target{Dir: dir, Name: name, SkipTrash: true, Allow: func(now *Object) error {
+	copied, err := c.Publish(ctx, a.Ino, old.Label, Target{Dir: dir, Name: name, SkipTrash: true, copiesOld: true, Allow: func(now *Object) error {
 		if now == nil || now.Ino != old.Ino || now.Stamp != old.Stamp {
 			return errKeyChanged
 		}
@@ -535,6 +538,14 @@ func (k *keyChange) adopt() {
 		return
 	}
 	in := k.current
+	if !k.isDir { // Its ctime will say since when it is noncurrent, so the other times keep its date.
+		o := in.object()
+		if in.ino == k.copied.Ino {
+			o = k.original
+		}
+		o.DateAsVersion(k.renamed)
+		in.rec.mtime, in.rec.btime = o.Since, min(in.rec.btime, o.Since)
+	}
 	in.rec.Sequence, in.rec.implicit, k.adopted = k.add(true), false, in.ino
 	in.single(k.b)
 	in.put(k.b)

@@ -22,6 +22,7 @@ type keyView struct {
 	key, name string
 	isDir     bool
 	rec       keyRecord
+	renamed   int64 // A directory above the key was last renamed then.
 
 	dir, at *inode // These are the key's directory and what has its name there. Either may be nil.
 	entry   entry
@@ -45,8 +46,8 @@ func (f *FS) viewKey(key string, fix bool) (*keyView, error) {
 	if err != nil && err != ErrNotExist {
 		return k, err
 	}
-	ino, err := f.descend(names[:len(names)-1], fix)
-	if err == nil {
+	ino, renamed, err := f.descend(names[:len(names)-1], fix)
+	if k.renamed = renamed; err == nil {
 		k.dir, err = k.pin(ino)
 	}
 	if err == nil {
@@ -62,14 +63,16 @@ func (f *FS) viewKey(key string, fix bool) (*keyView, error) {
 	return k, err
 }
 
-// descend returns the directory of a path. Each one is fixed while it is known to be in a fixed one.
-func (f *FS) descend(names []string, fix bool) (uint64, error) {
-	ino := uint64(Root)
+// descend returns the directory of a path, and the last rename on the way. Each directory is fixed while it is
+// known to be in a fixed one.
+func (f *FS) descend(names []string, fix bool) (ino uint64, renamed int64, err error) {
+	ino = Root
 	for _, name := range names {
 		dir, in, _, err := f.lockEntry(ino, name)
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
+		renamed = max(renamed, int64(in.rec.stamp))
 		switch ino = in.ino; {
 		case !in.isDir():
 			err = ErrNotDir
@@ -84,10 +87,10 @@ func (f *FS) descend(names []string, fix bool) (uint64, error) {
 		f.release(in)
 		f.release(dir)
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 	}
-	return ino, nil
+	return ino, renamed, nil
 }
 
 func (in *inode) keepsPath() bool { return in.ino == Root || in.rec.fixed }
@@ -207,6 +210,7 @@ func (k *keyView) describe(in, newest *inode) Object {
 	if k.isDir && !o.Marker {
 		o.Mode = o.Mode&^typeMask | modeDir
 	}
+	o.DateAsVersion(k.renamed)
 	return o
 }
 
@@ -254,7 +258,7 @@ func (f *FS) parentOf(key string) (dir uint64, name string, err error) {
 	}
 	defer f.exit()
 	names := strings.Split(strings.TrimSuffix(key, "/"), "/")
-	dir, err = f.descend(names[:len(names)-1], false)
+	dir, _, err = f.descend(names[:len(names)-1], false)
 	return dir, names[len(names)-1], failure(err)
 }
 

@@ -23,6 +23,9 @@ type Object struct {
 	Implicit bool
 	Entries  int64
 
+	// Since, unless 0, is when a file became the current version of its key. See DateAsVersion.
+	Since int64
+
 	Version
 	// Only the calls that take a key set these fields. Sole says that the key has no other version.
 	Null, Latest, Sole bool
@@ -174,7 +177,8 @@ type Target struct {
 	// Parts, unless 0, is a directory whose files the caller deletes next. Quotas count them as gone.
 	Parts uint64
 
-	keepsOld bool // The old file becomes a noncurrent version.
+	keepsOld  bool // The old file becomes a noncurrent version.
+	copiesOld bool // The new file is a copy of the old one, which may therefore be from before versioning.
 }
 
 // allow asks about a locked inode, which may be nil.
@@ -352,6 +356,8 @@ func (f *FS) publish(in *inode, label string, t Target) (Object, Change, error) 
 		err = f.forbid(dir, Immutable)
 	case old.isDir():
 		err = ErrIsDir
+	case t.copiesOld && old.rec.Sequence == 0:
+		err = cmp.Or(f.forbid(dir, anyFlag), f.forbidStored(old))
 	default:
 		err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(old, anyFlag))
 	}

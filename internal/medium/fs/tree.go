@@ -595,10 +595,11 @@ func (c *Client) remove(parent uint64, name string, wantDir bool, allow func(*in
 	if err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(in, anyFlag)); err == nil && allow != nil {
 		err = allow(in)
 	}
+	if err == nil && in.isDir() && in.rec.entries == 0 {
+		err = f.forbidKept(in)
+	}
 	switch {
 	case err != nil:
-	case in.rec.Sequence != 0 && in.rec.entries == 0:
-		err = ErrPerm
 	case wantDir && !in.isDir():
 		err = ErrNotDir
 	case !wantDir && in.isDir():

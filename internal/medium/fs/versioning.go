@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"sync"
@@ -39,8 +40,9 @@ type Versioning struct {
 
 // history is what an open bucket knows of its versions.
 type history struct {
-	config atomic.Pointer[Versioning] // It is nil without versioning.
-	mu     sync.RWMutex               // Every change of config, of a key's record and of a version holds it.
+	config atomic.Pointer[Versioning] // It is nil without versioning, and so is start.
+	start  atomic.Pointer[versioningStart]
+	mu     sync.RWMutex // Every change of config, of a key's record and of a version holds it.
 }
 
 // ErrVersioningState refuses a configuration that would end versioning or Object Lock, or have Object Lock without new versions.
@@ -66,6 +68,13 @@ func (c *Client) SetVersioning(edit func(*Versioning)) error {
 	if err := f.BecomeBucket(); err != nil {
 		return err
 	}
+	if c.Versioning().State != VersioningEnabled {
+		resume, err := f.settleWrites()
+		defer resume()
+		if err != nil {
+			return err
+		}
+	}
 	if err := c.begin(); err != nil {
 		return err
 	}
@@ -73,12 +82,18 @@ func (c *Client) SetVersioning(edit func(*Versioning)) error {
 	f.history.mu.Lock()
 	defer f.history.mu.Unlock()
 	v := c.Versioning()
-	locked := v.ObjectLock
+	locked, enabled := v.ObjectLock, v.State == VersioningEnabled
 	edit(&v)
 	if locked && !v.ObjectLock || !v.valid() {
 		return ErrVersioningState
 	}
+	start := cmp.Or(f.history.start.Load(), &versioningStart{})
+	if v.State == VersioningEnabled && !enabled {
+		start = &versioningStart{below: f.next.Load()}
+	}
+	f.history.start.Store(start) // This comes first, so that keepLateStart does not undo the record.
 	b := f.index.batch()
+	b.set([]byte{keyStart}, start.encode())
 	b.set([]byte{keySuper}, append([]byte(magic), format4))
 	b.set([]byte{keyVersioning}, v.encode())
 	if err := b.commit(); err != nil {
@@ -149,6 +164,24 @@ func (m RetentionMode) String() string {
 	return map[RetentionMode]string{Governance: "governance", Compliance: "compliance"}[m]
 }
 
+// DefaultRetention returns how long the default retention of a version lasts that is stored now.
+func (v Versioning) DefaultRetention(now time.Time) time.Duration {
+	return now.UTC().AddDate(int(v.Years), 0, int(v.Days)).Sub(now)
+}
+
+// WithDefault gives the lock of a new version the default retention, unless it has one of its own. longest, unless 0, shortens the default.
+func (v Versioning) WithDefault(l ObjectLock, now time.Time, longest time.Duration) ObjectLock {
+	if l.Mode != 0 || v.Mode == 0 {
+		return l
+	}
+	length := v.DefaultRetention(now)
+	if longest > 0 {
+		length = min(length, longest)
+	}
+	l.Mode, l.Until = v.Mode, now.Add(length).Truncate(time.Second).Add(time.Second).UnixNano()
+	return l
+}
+
 // ObjectLock keeps a version from being deleted. Times are nanoseconds since 1970.
 type ObjectLock struct {
 	Mode  RetentionMode
@@ -201,13 +234,16 @@ func (f *FS) permitChange(old, l ObjectLock, bypass bool) (_ ObjectLock, bypasse
 // protectVersions refuses a rename that would take a version from its key. An empty directory has none below it.
 func (m *move) protectVersions() error {
 	for _, in := range [...]*inode{m.in, m.victim} {
-		moves := in == m.in || m.exchange
-		switch {
-		case in == nil:
-		case in.rec.Sequence != 0:
-			return ErrPerm
-		case in.rec.fixed && in.rec.entries > 0 && moves:
-			return ErrCrossDevice
+		if in == nil {
+			continue
+		}
+		if in.rec.entries > 0 && in.rec.Sequence == 0 && (in == m.in || m.exchange) {
+			if old, err := m.f.predatesVersioning(in); err != nil || old || in.rec.fixed {
+				return cmp.Or(err, ErrCrossDevice)
+			}
+		}
+		if err := m.f.forbidKept(in); err != nil {
+			return err
 		}
 	}
 	return nil

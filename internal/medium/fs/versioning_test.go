@@ -136,11 +136,11 @@ func TestMountsCannotChangeVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T, u *Client, cut func() *Client) {
 		ctx := t.Context()
 		no(t, u.SetTrash(time.Hour))
+		setState(t, u, VersioningEnabled, false)
 		top, plain := made(t, u, Root, "top", modeDir, 0), made(t, u, Root, "plain", modeReg, 1)
 		dir, free := made(t, u, top, "d", modeDir, 0), made(t, u, Root, "free", modeDir, 0)
 		made(t, u, free, "file", modeReg, 0)
 		made(t, u, Root, "key", modeDir, 0)
-		setState(t, u, VersioningEnabled, false)
 		old, now := mustPut(t, u, "top/d/k", "old", ObjectLock{}), mustPut(t, u, "top/d/k", "new", ObjectLock{})
 		mustPut(t, u, "key/", "label", ObjectLock{})
 		no(t, u.f.Sync(ctx))
@@ -401,6 +401,7 @@ func FuzzVersions(f *testing.F) {
 	f.Add(sampleVersion().versionFields.append(nil))
 	f.Add(Versioning{State: VersioningSuspended}.encode())
 	f.Add(keyRecord{9, 5, 2}.encode())
+	f.Add(versioningStart{9, true}.encode())
 	f.Add(historyKey("k", 9))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		same := func(again []byte, err error) {
@@ -412,6 +413,8 @@ func FuzzVersions(f *testing.F) {
 		same(append(fields.append(nil), rest...), err)
 		v, err := decodeVersioning(b)
 		same(v.encode(), err)
+		s, err := decodeVersioningStart(b)
+		same(s.encode(), err)
 		k, err := decodeKeyRecord(b)
 		same(k.encode(), err)
 		if key, sequence, _, err := decodeHistory(b, count(1)); err == nil && b[0] == keyHistory {
