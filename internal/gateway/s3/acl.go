@@ -50,9 +50,9 @@ func (q *request) readACL() (string, error) {
 		return canned, nil
 	}
 	var policy struct {
-		Owner  string `xml:"Owner>ID"`
+		Owner  struct{ ID, DisplayName string }
 		Grants []struct {
-			Grantee    struct{ ID, URI string }
+			Grantee    struct{ ID, URI, Type, DisplayName string }
 			Permission string
 		} `xml:"AccessControlList>Grant"`
 	}
@@ -70,7 +70,7 @@ func (q *request) readACL() (string, error) {
 			return "", errOtherACL
 		}
 	}
-	changesOwner := policy.Owner != "" && policy.Owner != q.bucket.Owner
+	changesOwner := policy.Owner.ID != "" && policy.Owner.ID != q.bucket.Owner
 	if !hasOwner || changesOwner {
 		return "", errOtherACL
 	}

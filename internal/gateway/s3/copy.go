@@ -47,6 +47,9 @@ func (q *request) openNamedSource(header string, want *span) (src source, err er
 	if err != nil {
 		return src, err
 	}
+	if owner := q.header.Get("X-Amz-Source-Expected-Bucket-Owner"); owner != "" && owner != b.Owner {
+		return src, errAccessDenied
+	}
 	denied := q.permit(b, objectScope, false, key)
 	if denied != nil && !q.mayRead(b, objectScope, key) {
 		return src, denied

@@ -50,6 +50,11 @@ func (q *request) putCORS() error {
 		case slices.ContainsFunc(slices.Concat(rule.Origins, rule.Headers), func(p string) bool { return strings.Count(p, "*") > 1 }):
 			return invalidRequest("An origin or header can have at most one wildcard.")
 		}
+		for _, origin := range rule.Origins {
+			if err := checkOrigin(origin); err != nil {
+				return err
+			}
+		}
 	}
 	return q.configure(http.StatusOK, func(r *Rules) { r.CORS = c.Rules })
 }

@@ -79,8 +79,7 @@ func (q *request) deleteObjects() error {
 		Objects []struct {
 			deleteCondition
 			Key     string
-			Version string  `xml:"VersionId"`
-			Other   unknown `xml:",any"`
+			Version string `xml:"VersionId"`
 		} `xml:"Object"`
 	}
 	if err := q.readXML(&batch, maxBatchBody); err != nil {
@@ -92,11 +91,7 @@ func (q *request) deleteObjects() error {
 	failures, markers := make([]error, len(batch.Objects)), make([]string, len(batch.Objects))
 	for i, o := range batch.Objects {
 		err := q.permit(q.bucket, objectScope, true, trimSlashes(o.Key))
-		switch {
-		case err != nil:
-		case len(o.Other) > 0:
-			err = o.Other.refuse("a deletion")
-		default:
+		if err == nil {
 			var changed object
 			if changed, err = q.removeKey(trimSlashes(o.Key), o.Version, o.deleteCondition); err == nil && changed.Marker {
 				markers[i] = changed.versionID()

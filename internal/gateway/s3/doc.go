@@ -25,7 +25,8 @@
 //	     a mount has written and directories that it has renamed may show before it syncs them.
 //	OB3  An ETag without a dash is the MD5 of the content. Different contents have different ETags.
 //	OB4  A listing is in the byte order of whole keys, and has every key and version that exists throughout.
-//	OB5  A request for anything that is not implemented is refused before it changes anything.
+//	OB5  A request for anything that is not implemented is refused before it changes anything (unimplemented.go,
+//	     schema.go), and so is a rule that can match nothing (deadrules.go).
 //	OB6  Symbolic links are never followed, so a key that is limited to a prefix stays below it.
 //	OB7  A signature covers all that selects the operation and its object, with V2 too.
 //	OB8  An ACL is enforced or refused, unless the bucket's owner has asked to ignore public ones. As at

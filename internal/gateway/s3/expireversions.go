@@ -15,9 +15,8 @@ import (
 const maxNewerVersions = 100
 
 type noncurrentExpiration struct {
-	Days  int     `xml:"NoncurrentDays" json:"days"`
-	Newer int     `xml:"NewerNoncurrentVersions,omitempty" json:"newer,omitempty"`
-	Other unknown `xml:",any" json:"-"`
+	Days  int `xml:"NoncurrentDays" json:"days"`
+	Newer int `xml:"NewerNoncurrentVersions,omitempty" json:"newer,omitempty"`
 }
 
 func (r *lifecycleRule) checkVersions() error {
@@ -26,13 +25,10 @@ func (r *lifecycleRule) checkVersions() error {
 			return invalidRequest("A rule for delete markers cannot filter by tags.")
 		}
 	}
-	switch n := r.Noncurrent; {
-	case n == nil:
-		return nil
-	case n.Days < 1 || n.Days > maxDays || n.Newer < 0 || n.Newer > maxNewerVersions:
+	if n := r.Noncurrent; n != nil && (n.Days < 1 || n.Days > maxDays || n.Newer < 0 || n.Newer > maxNewerVersions) {
 		return invalidArgument("NoncurrentDays must be from 1 to %d, and NewerNoncurrentVersions at most %d.", maxDays, maxNewerVersions)
 	}
-	return r.Noncurrent.Other.refuse("a lifecycle rule")
+	return nil
 }
 
 // expiresVersions reports whether a rule can make a noncurrent version or a delete marker due.

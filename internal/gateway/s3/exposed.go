@@ -39,3 +39,12 @@ func EachExposed(ctx context.Context, then, now *fs.Client, found func(key strin
 	}
 	return w.run()
 }
+
+// RenewedDirLabel returns the label of a directory's key that a restore puts again now. It has no ACL.
+func RenewedDirLabel(text string) string {
+	l, err := decodeLabel(PrivateLabel(text))
+	if err != nil {
+		return text
+	}
+	return l.ofDir()
+}

@@ -288,7 +288,7 @@ func TestXMLBounds(t *testing.T) {
 		return requestOf("alice", "POST", "/alice?delete", "<Delete><Object><Key>k</Key></Object>"+more+"</Delete>")
 	}
 	nested := func(n int) string { return strings.Repeat("<a>", n) + strings.Repeat("</a>", n) }
-	g.want(200, "<Deleted>", batch(nested(maxXMLDepth-1)))
+	g.want(501, "the element a in Delete", batch(nested(maxXMLDepth-1)))
 	for _, more := range []string{nested(maxXMLDepth), strings.Repeat("<a/>", maxXMLNodes), "<a" + strings.Repeat(` b=""`, maxXMLToken/4) + "/>"} {
 		g.want(400, "The XML exceeds", batch(more))
 	}

@@ -33,7 +33,6 @@ type lifecycleRule struct {
 	Expiration *expiration           `json:"expiration,omitempty"`
 	Noncurrent *noncurrentExpiration `xml:"NoncurrentVersionExpiration" json:"noncurrent,omitempty"`
 	Abort      *abort                `xml:"AbortIncompleteMultipartUpload" json:"abort,omitempty"`
-	Other      unknown               `xml:",any" json:"-"`
 
 	// Markers is stored in place of Expiration.Markers, because older servers cannot take an expiration without a time.
 	Markers *bool `xml:"-" json:"markers,omitempty"`
@@ -45,14 +44,12 @@ type filter struct {
 	Larger  *int64  `xml:"ObjectSizeGreaterThan" json:"larger,omitempty"`
 	Smaller *int64  `xml:"ObjectSizeLessThan" json:"smaller,omitempty"`
 	And     *filter `json:"and,omitempty"`
-	Other   unknown `xml:",any" json:"-"`
 }
 
 type expiration struct {
 	Days    *int       `json:"days,omitempty"`
 	Date    *time.Time `json:"date,omitempty"`
 	Markers *bool      `xml:"ExpiredObjectDeleteMarker" json:"-"`
-	Other   unknown    `xml:",any" json:"-"`
 }
 
 // hasOneTime reports whether exactly one element says when. Some clients add Markers as false to the others.
@@ -68,12 +65,11 @@ type abort struct {
 }
 
 func (r *lifecycleRule) check() error {
-	const where = "a lifecycle rule"
-	if err := r.Other.refuse(where); err != nil {
+	if err := checkLifecyclePrefix(r.Prefix); err != nil {
 		return err
 	}
 	for f, depth := r.Filter, 0; f != nil; f, depth = f.And, depth+1 {
-		if err := f.Other.refuse(where); err != nil {
+		if err := checkLifecyclePrefix(f.Prefix); err != nil {
 			return err
 		}
 		beyondPrefix := len(f.Tags) > 0 || f.Larger != nil || f.Smaller != nil
@@ -83,8 +79,6 @@ func (r *lifecycleRule) check() error {
 	}
 	e := cmp.Or(r.Expiration, &expiration{})
 	switch {
-	case len(e.Other) > 0:
-		return e.Other.refuse(where)
 	case r.Status != "Enabled" && r.Status != "Disabled", r.Expiration != nil && !e.hasOneTime():
 		return errMalformedXML
 	case len(r.ID) > maxRuleID:

@@ -48,6 +48,9 @@ func (s store) nextKeys(ctx context.Context, l listing) ([]string, error) {
 				continue
 			}
 			w.from = key + "\x00"
+			if top, _, _ := strings.Cut(key, "/"); isReserved(top) { // Release 0.5.0 took a share's state for objects.
+				continue
+			}
 			if group := l.commonPrefix(key); group != "" {
 				key, err = group, w.skip(group)
 			}

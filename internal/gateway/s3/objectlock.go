@@ -111,7 +111,6 @@ type lockConfiguration struct {
 	Default           *struct {
 		Mode        string
 		Days, Years *int
-		Other       unknown `xml:",any"`
 	} `xml:"Rule>DefaultRetention"`
 }
 
@@ -123,8 +122,6 @@ func (c lockConfiguration) parse() (v fs.Versioning, err error) {
 		return v, errMalformedXML
 	case d == nil:
 		return v, nil
-	case len(d.Other) > 0:
-		return v, d.Other.refuse("a default retention")
 	}
 	if v.Mode, _ = parseMode(d.Mode); v.Mode == 0 || (d.Days == nil) == (d.Years == nil) {
 		return v, errMalformedXML
@@ -135,10 +132,6 @@ func (c lockConfiguration) parse() (v fs.Versioning, err error) {
 	}
 	v.Days, v.Years = uint16(days), uint16(years)
 	return v, nil
-}
-
-func defaultRetention(v fs.Versioning, now time.Time) time.Duration {
-	return now.UTC().AddDate(int(v.Years), 0, int(v.Days)).Sub(now)
 }
 
 // checkLength applies the cluster's cap to a retention that is set now.
@@ -156,7 +149,7 @@ func (q *request) putLockConfiguration() error {
 		return err
 	}
 	want, err := c.parse()
-	if err := cmp.Or(err, q.CheckVersionLevel(), q.checkLength(defaultRetention(want, q.Clock.Now()))); err != nil {
+	if err := cmp.Or(err, q.CheckVersionLevel(), q.checkLength(want.DefaultRetention(q.Clock.Now()))); err != nil {
 		return err
 	}
 	before := q.store.Versioning()
@@ -278,19 +271,6 @@ func splitLock(headers []pair) (rest []pair, _ fs.ObjectLock, _ error) {
 	}
 	l, err := parseLockHeaders(func(name string) string { return locks[name] })
 	return rest, l, err
-}
-
-// withDefault gives a new version the bucket's default retention, unless it has one of its own. A later cap shortens the default.
-func (q *request) withDefault(l fs.ObjectLock) fs.ObjectLock {
-	if v := q.store.Versioning(); l.Mode == 0 && v.Mode != 0 {
-		now := q.Clock.Now()
-		length := defaultRetention(v, now)
-		if longest := q.LongestLock(); longest > 0 {
-			length = min(length, longest)
-		}
-		l.Mode, l.Until = v.Mode, now.Add(length).Truncate(time.Second).Add(time.Second).UnixNano()
-	}
-	return l
 }
 
 // mayOverride reports whether the request's key may bypass governance mode, and lift a legal hold.

@@ -65,13 +65,9 @@ func (q *request) getAccessBlock() error {
 func (q *request) putAccessBlock() error {
 	var body struct {
 		accessBlock
-		Stated *bool   `xml:"BlockPublicAcls"`
-		Other  unknown `xml:",any"`
+		Stated *bool `xml:"BlockPublicAcls"`
 	}
 	if err := q.readXML(&body, maxRulesBody); err != nil {
-		return err
-	}
-	if err := body.Other.refuse("a public access block"); err != nil {
 		return err
 	}
 	if err := q.CheckACLLevel(); err != nil {

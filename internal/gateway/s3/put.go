@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
@@ -78,6 +79,10 @@ func (q *request) putObject() error {
 	if err != nil {
 		return err
 	}
+	asked, err := parseAlgorithm(q.header.Get(checksumPrefix + "Algorithm"))
+	if err := cmp.Or(err, content.compute(cmp.Or(content.checksum.algorithm, asked))); err != nil {
+		return err
+	}
 	o, err := q.storePayload(content, l)
 	if err != nil {
 		return err
@@ -133,7 +138,8 @@ func (q *request) storeObject(l label, lock fs.ObjectLock, write func(ino uint64
 			return o, err
 		}
 	}
-	o, err := q.store.putVersion(q.ctx, ino, p, l, q.withDefault(lock), q.condition(), q.planned)
+	lock = q.store.Versioning().WithDefault(lock, q.Clock.Now(), q.LongestLock())
+	o, err := q.store.putVersion(q.ctx, ino, p, l, lock, q.condition(), q.planned)
 	q.announceVersion(o)
 	return o, err
 }

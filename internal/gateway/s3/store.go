@@ -17,8 +17,7 @@ import (
 
 const (
 	maxKeyLength = 1024
-	// uploadsDir is the directory in the root that has the unfinished multipart uploads.
-	uploadsDir = ".s3-uploads"
+	uploadsDir   = fs.UploadsDir
 	// maxRaces bounds how often a change begins again because a directory was pruned under it.
 	maxRaces = 100
 	emptyMD5 = "d41d8cd98f00b204e9800998ecf8427e"
@@ -49,6 +48,7 @@ func newObject(o fs.Object) (object, error) {
 		l.digests = digests{etag: hex.EncodeToString(sum[:]) + "-1"}
 		l.headers = slices.DeleteFunc(l.headers, describesContent)
 	}
+	o.Mtime = cmp.Or(o.Since, o.Mtime)
 	return object{o, l}, err
 }
 
@@ -66,7 +66,7 @@ func unixTime(nanoseconds int64) time.Time { return time.Unix(0, nanoseconds).Tr
 
 // isReserved reports whether a name in the root is out of S3's reach.
 func isReserved(name string) bool {
-	return name == uploadsDir || name == fs.TrashDir || name == ".versions"
+	return fs.IsSystemDir(name) || name == ".versions"
 }
 
 // missing reports whether an error says that a path leads nowhere.

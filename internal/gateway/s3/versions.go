@@ -186,17 +186,12 @@ func (q *request) getVersioning() error {
 
 func (q *request) putVersioning() error {
 	q.described = true
-	var c struct {
-		Status, MfaDelete string
-		Other             unknown `xml:",any"`
-	}
+	var c struct{ Status, MfaDelete string }
 	if err := q.readXML(&c, maxRulesBody); err != nil {
 		return err
 	}
 	state, known := map[string]fs.VersioningState{"Enabled": fs.VersioningEnabled, "Suspended": fs.VersioningSuspended}[c.Status]
 	switch {
-	case len(c.Other) > 0:
-		return c.Other.refuse("a configuration of versioning")
 	case c.MfaDelete != "" && c.MfaDelete != "Disabled":
 		return notImplemented("MFA delete")
 	case !known:

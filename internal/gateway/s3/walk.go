@@ -28,6 +28,8 @@ type walker struct {
 	visit func(key string, o *fs.Object) error
 	// skipTrash saves the look into the trash.
 	skipTrash bool
+
+	renamed int64 // A directory above the present one, or that itself, was last renamed then.
 }
 
 // run visits the keys that have the prefix, until visit returns an error.
@@ -103,6 +105,9 @@ func (w *walker) entry(dir uint64, key string, e fs.SortedEntry) error {
 	if missing(err) {
 		return nil
 	}
+	if w.versioned() {
+		o.DateAsVersion(w.renamed)
+	}
 	if err == nil && key >= w.from {
 		err = w.visit(key, &o)
 	}
@@ -110,6 +115,9 @@ func (w *walker) entry(dir uint64, key string, e fs.SortedEntry) error {
 		return err
 	}
 	if len(key) < maxKeyLength { // Each level holds its key, and a mount can nest directories without end.
+		above := w.renamed
+		defer func() { w.renamed = above }()
+		w.renamed = max(above, int64(o.Stamp))
 		return w.directory(o.Ino, key)
 	}
 	if o.Entries > 0 && key >= w.from {

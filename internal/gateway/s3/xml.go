@@ -169,7 +169,7 @@ func (q *request) decodeXML(text []byte, v any) error {
 	if xml.Unmarshal(text, v) != nil {
 		return errMalformedXML
 	}
-	return nil
+	return refuseDropped(text, v)
 }
 
 // countNodes returns the number of elements and attributes in a document, and refuses one beyond the bounds.
@@ -194,14 +194,4 @@ func countNodes(text []byte) (nodes int, err error) {
 			return 0, errMalformedXML
 		}
 	}
-}
-
-// unknown collects the elements that a request has beyond those that are implemented.
-type unknown []struct{ XMLName xml.Name }
-
-func (u unknown) refuse(where string) error {
-	if len(u) > 0 {
-		return notImplemented("%s in %s", u[0].XMLName.Local, where)
-	}
-	return nil
 }

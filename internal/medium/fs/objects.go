@@ -439,6 +439,15 @@ func (m *move) lockTarget(parent uint64) (err error) {
 // is set, the call needs no free space. It returns ErrStale for an inode without a name. The ctime stays, so
 // that new tags do not delay an expiry.
 func (c *Client) Relabel(ino uint64, grows bool, edit func(Object) (string, error)) error {
+	return c.relabel(ino, grows, c.f.forbidStored, edit)
+}
+
+// RestrictLabel is Relabel for an edit that only takes rights away, which an immutable file allows too.
+func (c *Client) RestrictLabel(ino uint64, edit func(string) string) error {
+	return c.relabel(ino, false, func(*inode) error { return nil }, func(o Object) (string, error) { return edit(o.Label), nil })
+}
+
+func (c *Client) relabel(ino uint64, grows bool, allow func(*inode) error, edit func(Object) (string, error)) error {
 	defer c.f.did(opXattr, time.Now())
 	defer c.settle()
 	f := c.f
@@ -462,7 +471,7 @@ func (c *Client) Relabel(ino uint64, grows bool, edit func(Object) (string, erro
 	if in.gone() {
 		return ErrStale
 	}
-	if err := f.forbidStored(in); err != nil {
+	if err := allow(in); err != nil {
 		return err
 	}
 	label, err := edit(in.object())
