@@ -66,7 +66,7 @@ func (s *Server) allFence() bool {
 // serveHTTP serves h on l until Stop.
 func (s *Server) serveHTTP(l *listen.Listener, h http.Handler) {
 	srv := &http.Server{
-		Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10, MaxHeaderValueCount: 64 << 10,
+		Handler: api.ContinueWithoutBody(h), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10, MaxHeaderValueCount: 64 << 10,
 		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: newHTTPLog(s.log),
 	}
 	s.https = append(s.https, srv)

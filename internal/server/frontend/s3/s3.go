@@ -99,7 +99,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if public != nil {
 		f.addr = public.Addr().String()
 		limited := public.LimitRequests(f.gateway, isHealthCheck)
-		f.serve(ctx, public, &http.Server{ConnState: public.ConnState, ConnContext: public.ConnContext}, limited.ServeHTTP)
+		f.serve(ctx, public, &http.Server{ConnState: public.ConnState, ConnContext: public.ConnContext}, api.ContinueWithoutBody(limited).ServeHTTP)
 	}
 	f.serve(ctx, peerListener{env.Listen.Peer(ALPN)}, &http.Server{ConnContext: withOrigin}, f.gateway.ServePeer)
 	env.Registry.MustRegister(f.gateway.Collectors()...)

@@ -46,6 +46,12 @@ large = bytes(range(256)) * (9 << 12)
 s3.upload_fileobj(io.BytesIO(large), bucket, "/public/k", {"ACL": "public-read"})
 assert send(200, "GET", f"{endpoint}/{bucket}/public/k").data == large
 
+# After an empty object, botocore would hang and then repeat the next request.
+s3.put_object(Bucket=bucket, Key="empty", Body=b"")
+s3.put_object(Bucket=bucket, Key="next", Body=b"x", IfNoneMatch="*")
+for name in "empty", "next":
+    s3.delete_object(Bucket=bucket, Key=name)
+
 old = boto3.client("s3", endpoint_url=endpoint, config=Config(signature_version="s3"))
 for client in s3, old:
     client.put_object(Bucket=bucket, Key=key, Body=b"header")
