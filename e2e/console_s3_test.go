@@ -112,7 +112,7 @@ func consoleObjectVersions(b *browser) {
 	b.click("Versions and lock…")
 	b.seeIn("dialog", idOf(4)+" latest delete marker", idOf(3))
 	b.open("#files/versioned@v:/")
-	b.wantControls("#page tbody", "Actions for k", "Actions for plain", "Restore…", "Select plain")
+	b.wantControls("#page tbody", "Actions for k", "Actions for plain", "Restore…", "Restore…", "Select k", "Select plain")
 
 	c.send("PUT", "?object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"+
 		"<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>")

@@ -216,6 +216,9 @@ func (c *copier) uploadDir(ctx context.Context, g *errgroup.Group, from, to stri
 		return local(err)
 	}
 	for _, d := range list {
+		if to == "" && (d.Name() == ".atoll-nfs" || d.Name() == ".atoll-smb") { // A mount lists a share's state, and the server refuses it.
+			continue
+		}
 		st, err := d.Info()
 		if errors.Is(err, os.ErrNotExist) {
 			continue // removed meanwhile

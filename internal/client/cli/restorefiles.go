@@ -2,13 +2,17 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
@@ -36,21 +40,41 @@ func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
 		saved := map[string]bool{}
 		for _, s := range sources {
 			medium, version := s.parts()
+			var v *atollv1.Version
 			if !saved[medium] && !flagIsSet(cmd, "discard") {
-				v, err := saveBeforeRestore(ctx, c, s)
-				if err != nil {
+				if v, err = saveBeforeRestore(ctx, c, s); err != nil {
 					return err
 				}
 				saved[medium] = true
+			}
+			err := files.At(c.Do, s.name).CopyTo(ctx, s.path, files.At(c.Do, medium), s.path)
+			if v != nil && (err == nil || !dropUnneeded(ctx, c, s, v, err)) {
 				a.Hint("the state before the restore is saved as %s@%s", medium, versionName(v))
 			}
-			if err := files.At(c.Do, s.name).CopyTo(ctx, s.path, files.At(c.Do, medium), s.path); err != nil {
+			if err != nil {
 				return err
 			}
 			fmt.Fprintf(a.Out, "restored %s:/%s from %s\n", medium, client.Printable(s.path), version)
 		}
 		return nil
 	})
+}
+
+// dropUnneeded deletes the version that was saved for a restore which has failed and changed nothing, and reports whether it has.
+func dropUnneeded(ctx context.Context, c *api.Client, s fileSpec, saved *atollv1.Version, failure error) bool {
+	refusals := []error{atoll.ErrDenied, atoll.ErrExist, atoll.ErrInvalid, atoll.ErrNoSpace, atoll.ErrCorrupt, atoll.ErrBusy}
+	if !slices.ContainsFunc(refusals, func(kind error) bool { return errors.Is(failure, kind) }) { // The restore may still be running.
+		return false
+	}
+	medium, _ := s.parts()
+	number := strconv.FormatUint(saved.Number, 10)
+	for _, err := range files.At(c.Do, medium).Diff(ctx, s.path, number) {
+		if !errors.Is(err, atoll.ErrNotExist) {
+			return false
+		}
+	}
+	_, err := c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: medium + "@" + number})
+	return err == nil
 }
 
 // saveBeforeRestore makes a version of the file system into which a path is restored.

@@ -39,7 +39,7 @@ func (q *request) copy() error {
 	}
 	if q.restores(&to) {
 		if err := q.restore(&from.attr, &to); err != nil {
-			return to.about(path, err)
+			return to.about(path, explain(to.c, err))
 		}
 		q.w.WriteHeader(nethttp.StatusCreated)
 		return nil
@@ -70,7 +70,7 @@ func (q *request) copy() error {
 		err = to.c.Fsync(q.ctx, fs.Root)
 	}
 	if err != nil {
-		return to.about(path, err)
+		return to.about(path, explain(to.c, err))
 	}
 	q.w.WriteHeader(nethttp.StatusCreated)
 	return nil
@@ -99,8 +99,7 @@ type transfer struct {
 	labels    bool // The copies get their S3 labels.
 	exact     bool // The copies have no ACL that their originals lack, as after a move or a restore.
 	restoring bool
-	private   bool // The restored file replaces an object that is not public by its ACL.
-	public    bool // It replaces one that is.
+	public    bool // The restored file replaces an object that is public by its ACL.
 	source    source
 	made      map[uint64]uint64 // copies of files with several names
 }
@@ -111,7 +110,6 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 		return err
 	}
 	a := &permitted
-	set := settable(a)
 	m := fs.Make{Mode: a.Mode, UID: a.UID, GID: a.GID, Rdev: a.Rdev}
 	if a.IsDir() {
 		return t.dir(a, p, m)
@@ -119,7 +117,7 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 	if p.got && p.attr.IsDir() {
 		return directoryInTheWay(p.name)
 	}
-	defer t.keepPrivate(p)()
+	defer t.keepPublic(p)()
 	name := p.name
 	if p.got {
 		name = hidden()
@@ -129,7 +127,10 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 	case made != 0:
 		_, err = t.to.c.Link(made, p.dir, name)
 	case typeOf(a.Mode) == files.TypeFile:
-		made, err = t.file(a, p.dir, name, m, set)
+		made, err = t.fill(a, p.dir, func(ino uint64) error {
+			_, err := t.to.c.Link(ino, p.dir, name)
+			return err
+		})
 	default:
 		if a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
 			if m.Target, err = t.source.target(a); err != nil {
@@ -164,10 +165,10 @@ func directoryInTheWay(name string) error {
 	return fmt.Errorf("%s is a directory now; remove it first: %w", name, atoll.ErrExist)
 }
 
-// file copies a file's bytes, without its holes, and gives it a name when it is whole.
-func (t *transfer) file(a *fs.Attr, dir uint64, name string, m fs.Make, set fs.Set) (uint64, error) {
-	ctx := t.from.ctx
-	in, err := t.to.c.Temp(dir, m)
+// fill copies a file's bytes, without its holes, and has name give it a name when it is whole.
+func (t *transfer) fill(a *fs.Attr, dir uint64, name func(ino uint64) error) (uint64, error) {
+	ctx, set := t.from.ctx, settable(a)
+	in, err := t.to.c.Temp(dir, fs.Make{Mode: a.Mode, UID: a.UID, GID: a.GID})
 	if err != nil {
 		return 0, err
 	}
@@ -194,45 +195,53 @@ func (t *transfer) file(a *fs.Attr, dir uint64, name string, m fs.Make, set fs.S
 	if err := t.to.c.Barrier(ctx, in.Ino); err != nil {
 		return 0, err
 	}
-	_, err = t.to.c.Link(in.Ino, dir, name)
-	return in.Ino, err
+	return in.Ino, name(in.Ino)
+}
+
+// makeDir returns the directory at p, which it makes in the place of anything else.
+func (t *transfer) makeDir(p place, m fs.Make) (uint64, error) {
+	if p.got && p.attr.IsDir() {
+		return p.attr.Ino, nil
+	}
+	if p.got {
+		if err := t.to.c.Unlink(p.dir, p.name); err != nil {
+			return 0, err
+		}
+	}
+	m.Mode &^= 0o77 // The directory gets its mode with its ACL, after its contents.
+	made, err := t.to.c.Make(p.dir, p.name, m)
+	return made.Ino, err
 }
 
 func (t *transfer) dir(a *fs.Attr, p place, m fs.Make) error {
-	if p.got && !p.attr.IsDir() {
-		if err := t.to.c.Unlink(p.dir, p.name); err != nil {
-			return err
-		}
-		p.got = false
-	}
-	if !p.got {
-		var err error
-		m.Mode &^= 0o77 // The directory gets its mode with its ACL, after its contents.
-		if p.attr, err = t.to.c.Make(p.dir, p.name, m); err != nil {
-			return err
-		}
+	dir, err := t.makeDir(p, m)
+	if err != nil {
+		return err
 	}
 	if t.shallow {
-		return t.dirAttributes(a, p.attr.Ino, false)
+		return t.dirAttributes(a, dir, false)
 	}
-	err := t.source.children(a.Ino, func(ch child) error {
+	err = t.source.children(a.Ino, func(ch child) error {
 		if t.restoring && strings.HasPrefix(ch.name, scratchPrefix) { // The version was taken during a restore.
 			return nil
 		}
-		in, err := t.to.c.Lookup(p.attr.Ino, ch.name)
+		if isShareState(dir, ch.name) {
+			return t.to.about(ch.name, errShareState)
+		}
+		in, err := t.to.c.Lookup(dir, ch.name)
 		if err != nil && err != fs.ErrNotExist {
 			return err
 		}
-		return t.one(&ch.attr, place{dir: p.attr.Ino, name: ch.name, attr: in, got: err == nil})
+		return t.one(&ch.attr, place{dir: dir, name: ch.name, attr: in, got: err == nil})
 	})
 	if err != nil {
 		return err
 	}
-	was, err := t.to.c.Object(p.attr.Ino)
+	was, err := t.to.c.Object(dir)
 	if err != nil {
 		return err
 	}
-	return t.dirAttributes(a, p.attr.Ino, !p.got || was.Implicit || t.restoring)
+	return t.dirAttributes(a, dir, !p.got || !p.attr.IsDir() || was.Implicit || t.restoring)
 }
 
 // attributes gives a copy the extended attributes of its original, ACLs among them, and then the

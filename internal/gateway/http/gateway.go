@@ -62,10 +62,12 @@ type Backend interface {
 type Gateway struct {
 	// CopyLabel, if set, returns the label that a copy gets for its original's.
 	CopyLabel func(string) string
+	// RenewDirLabel, if set, returns the label that a restore gives the new version of a directory's key.
+	RenewDirLabel func(string) string
+	// DefaultLock, if set, returns the lock of a version that a restore stores now.
+	DefaultLock func(fs.Versioning) fs.ObjectLock
 	// Note, if set, records an event about a file system. The text names no paths, since viewers read it.
 	Note func(ctx context.Context, name, text string)
-	// Count, if set, is Note for what a request may do to many files.
-	Count func(ctx context.Context, name, text string)
 
 	b      Backend
 	log    *slog.Logger
@@ -180,7 +182,7 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 			return q.about(q.path, err)
 		}
 	}
-	return q.davStatus(do())
+	return q.davStatus(explain(q.c, do()))
 }
 
 // method finds what a request asks for, and whether that changes the file system.

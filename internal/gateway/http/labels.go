@@ -29,25 +29,20 @@ func (t *transfer) label(ino uint64, o fs.Object) error {
 	if !t.labels || ino == fs.Root {
 		return nil
 	}
-	switch {
-	case t.from.CopyLabel == nil:
-	case !t.restoring || t.private:
+	if t.from.CopyLabel != nil && !t.public {
 		o.Label = t.from.CopyLabel(o.Label)
-	case !t.public && t.from.Count != nil && t.from.CopyLabel(o.Label) != o.Label: // A deleted object returns with its ACL.
-		t.from.Count(t.from.ctx, t.from.medium(), "make an object public by a restore in bucket")
 	}
 	return t.to.c.RestoreObject(ino, o)
 }
 
-// keepPrivate has the next file that is restored stay private, if the one that it replaces is. Call done afterwards.
-func (t *transfer) keepPrivate(current place) (done func()) {
-	private, public := t.private, t.public
+// keepPublic lets the next file that is restored keep a public ACL, if the one that it replaces has that too. Call done afterwards.
+func (t *transfer) keepPublic(current place) (done func()) {
+	before := t.public
 	if t.restoring && current.got && !current.attr.IsDir() && t.from.CopyLabel != nil {
 		o, err := t.to.c.Object(current.attr.Ino)
-		t.private = err != nil || t.from.CopyLabel(o.Label) == o.Label
-		t.public = !t.private
+		t.public = err == nil && t.from.CopyLabel(o.Label) != o.Label
 	}
-	return func() { t.private, t.public = private, public }
+	return func() { t.public = before }
 }
 
 // dirAttributes gives a directory the attributes and the label of a. It becomes implicit only if it is prunable.

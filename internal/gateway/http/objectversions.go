@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -64,7 +65,7 @@ func (q *request) objectVersions() error {
 	}
 	out.More = len(list) > maxObjectVersions
 	for _, o := range list[:min(len(list), maxObjectVersions)] {
-		v := objectVersion{ID: fmt.Sprintf("%016x", o.Sequence), Time: time.Unix(0, o.Mtime).UTC(), Size: o.Size, Marker: o.Marker, Hold: o.Lock.Hold}
+		v := objectVersion{ID: fmt.Sprintf("%016x", o.Sequence), Time: time.Unix(0, cmp.Or(o.Since, o.Mtime)).UTC(), Size: o.Size, Marker: o.Marker, Hold: o.Lock.Hold}
 		if o.Null {
 			v.ID = "null"
 		}
@@ -122,11 +123,11 @@ func (q *request) isVersioned(path string, a *fs.Attr) (bool, error) {
 		return false, nil
 	}
 	if !a.IsDir() {
-		flags, err := q.c.Flags(a.Ino)
+		kept, err := q.c.Kept(a.Ino)
 		if errors.Is(err, fs.ErrStale) || errors.Is(err, fs.ErrNotExist) { // It was deleted meanwhile.
 			return false, nil
 		}
-		return flags&fs.Immutable != 0, err
+		return kept, err
 	}
 	prefix := strings.TrimPrefix(pathpkg.Join(q.path, path)+"/", "/")
 	keys, err := q.c.VersionedKeys(prefix, 1)

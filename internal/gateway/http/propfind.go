@@ -85,7 +85,7 @@ func (q *request) memberNames(dir uint64) (names []os.FileInfo, err error) {
 		limit := len(names) + batch
 		err := q.c.ReadDir(dir, cookie, func(e *fs.Entry) bool {
 			cookie = e.Cookie
-			if e.Name != "." && e.Name != ".." {
+			if e.Name != "." && e.Name != ".." && !isShareState(dir, e.Name) {
 				names, used = append(names, memberName{name: e.Name}), used+memberBytes+int64(len(e.Name))
 			}
 			more = len(names) == limit

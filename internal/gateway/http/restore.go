@@ -44,6 +44,8 @@ func (q *request) restore(a *fs.Attr, to *request) error {
 	}
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
+	case to.c.Versioning().State != fs.Unversioned:
+		err = r.asVersions(a, current)
 	case err == nil && !a.IsDir():
 		err = r.one(a, current) // A file is replaced in one step anyway.
 	default:
@@ -162,7 +164,7 @@ func (r *restorer) draft(a *fs.Attr, current, p place) error {
 		return err
 	}
 	if !current.attr.IsDir() {
-		defer r.keepPrivate(current)()
+		defer r.keepPublic(current)()
 		return r.one(a, p)
 	}
 	if !a.IsDir() {
@@ -205,7 +207,7 @@ func (r *restorer) unchanged(a *fs.Attr, current fs.Attr) bool {
 }
 
 func (r *restorer) requireUnflagged(p place) error {
-	flags, err := r.to.c.Flags(p.attr.Ino)
+	flags, err := r.to.c.StoredFlags(p.attr.Ino)
 	if err == nil && flags != 0 {
 		return fmt.Errorf("%s is immutable or append-only: %w", cmp.Or(p.name, "/"), fs.ErrPerm)
 	}

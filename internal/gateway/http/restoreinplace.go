@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -10,10 +11,23 @@ import (
 // inPlace restores a directory file by file, for a quota that cannot hold all drafts beside the files that they
 // replace. It changes nothing unless a rehearsal succeeds.
 func (r *restorer) inPlace(a *fs.Attr, current place) error {
+	if err := r.rehearseAll(a, current); err != nil {
+		return err
+	}
+	clear(r.made)
+	return restoredInPart(r.one(a, current))
+}
+
+// rehearseAll is rehearse within the quotas of the directory at current, or of the nearest that it knows.
+func (r *restorer) rehearseAll(a *fs.Attr, current place) error {
+	dir := cmp.Or(current.dir, fs.Root)
+	if current.got && current.attr.IsDir() {
+		dir = current.attr.Ino
+	}
 	var free fs.Space
-	_, err := r.to.c.Usage(r.to.ctx, current.attr.Ino) // This brings the totals of StatFS up to date.
+	_, err := r.to.c.Usage(r.to.ctx, dir) // This brings the totals of StatFS up to date.
 	if err == nil {
-		free, err = r.to.c.StatFS(current.attr.Ino)
+		free, err = r.to.c.StatFS(dir)
 	}
 	if err == nil {
 		err = r.rehearse(a, current, &free)
@@ -21,8 +35,7 @@ func (r *restorer) inPlace(a *fs.Attr, current place) error {
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	clear(r.made)
-	return restoredInPart(r.one(a, current))
+	return nil
 }
 
 // rehearse reads what a copy of a over current would read, and counts its effect on the free space.

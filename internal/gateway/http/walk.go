@@ -41,6 +41,9 @@ func (q *request) find(path string, follow bool) (place, error) {
 			dirs = dirs[:max(len(dirs)-1, 1)]
 			continue
 		}
+		if isShareState(here.Ino, name) {
+			return place{}, errShareState
+		}
 		p := place{dir: here.Ino, name: name}
 		if p.attr, err = q.c.Lookup(here.Ino, name); err == fs.ErrNotExist && len(todo) == 0 {
 			return p, nil
@@ -174,7 +177,7 @@ func (q *request) children(dir uint64, fn func(child) error) error {
 		list = list[:0]
 		err := q.c.ReadDirAttr(dir, cookie, func(e *fs.Entry, a *fs.Attr) bool {
 			cookie = e.Cookie
-			if a != nil {
+			if a != nil && !isShareState(dir, e.Name) {
 				list = append(list, child{e.Name, *a})
 			}
 			return len(list) < batch

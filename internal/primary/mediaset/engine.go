@@ -123,7 +123,8 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 		f, err := fs.Open(ctx, vol, fs.Options{
 			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor, Stopping: v.stopping, Clock: v.cat.Clock(),
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), KeptSince: uint64(i.keptSince), Version: i.version, Restored: i.restored,
-			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
+			Bucket: settings.IsBucket(rec),
+			UID:    uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
 			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelReadLeases },
 			Space: func() (total, free int64) {
 				if i.quota == nil {

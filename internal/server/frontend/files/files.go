@@ -41,12 +41,12 @@ var _ webfiles.Backend = (*fileGateway)(nil)
 func (f *Mounts) handler() http.Handler {
 	d := &fileGateway{mounts: f, router: f.env.Router}
 	d.web = webfiles.New(d, f.log)
-	d.web.CopyLabel = s3.PrivateLabel
+	d.web.CopyLabel, d.web.RenewDirLabel = s3.PrivateLabel, s3.RenewedDirLabel
+	d.web.DefaultLock = func(v fs.Versioning) fs.ObjectLock {
+		return v.WithDefault(fs.ObjectLock{}, f.env.Catalog.Clock().Now(), f.env.Catalog.State().Overrides.MaxLock)
+	}
 	d.web.Note = func(ctx context.Context, name, text string) {
 		f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
-	}
-	d.web.Count = func(ctx context.Context, name, text string) {
-		f.env.Events.Count(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
 	}
 	d.web.UseMemory(f.env.Memory)
 	listen.WatchDeadClients(f.env.Listen, deadClientsALPN, d.router.Servers, d.web.ReleaseDead)

@@ -1,7 +1,6 @@
 package s3_test
 
 import (
-	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -37,14 +36,9 @@ func (c *cluster) restoredACLs(t *testing.T, b client) {
 	wantEqual(t, "the list of exposed objects", strings.Join(restored.Exposed, "; "), `object "dir/withdrawn" is public again by its ACL`)
 	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state discarded); objects public again: 1", b.bucket, "root")
 
-	const exposure = "make an object public by a restore in bucket"
-	events, _, err := c.primary.Env().Catalog.Events(ctx, "")
-	noError(t, err)
-	wantEqual(t, "an event without an exposure", strings.Contains(fmt.Sprint(events), exposure), false)
 	b.want(204, "DELETE", "dir/public", "")
 	noError(t, files.At(c.root.Do, b.bucket+"@v").CopyTo(ctx, "dir", files.At(c.root.Do, b.bucket), "dir"))
-	anyone.expect(200, anyone.request("GET", "dir/public", ""))
-	clienttest.WantEvent(t, c.primary, exposure, b.bucket, "root")
+	anyone.expect(403, anyone.request("GET", "dir/public", ""))
 }
 
 func (c *cluster) publicDownloadEnds(t *testing.T, b client) {

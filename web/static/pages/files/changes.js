@@ -25,7 +25,7 @@ export async function showChanges(root, place, since, signal) {
     change.what === 'modified' && change.type === 'file' &&
       button('Compare', () => compareFile(`${place.medium}@${since}`, place.source, join(place.path, change.path), signal), 'link'),
     // Restoring a directory for its attributes would also overwrite the files in it.
-    may(place, 'write') && !change.versioned && change.what !== 'added' && !(change.what === 'attributes' && change.type === 'dir') &&
+    may(place, 'write') && change.what !== 'added' && !(change.what === 'attributes' && change.type === 'dir') &&
       button('Restore…', () => restoreEntries(place, since, [change]).then(load), 'link'),
   ]
   const table = new Table(/** @type {import('../../lib/table.js').TableOptions<Entry>} */ ({
@@ -46,7 +46,7 @@ export async function showChanges(root, place, since, signal) {
   }))
   const notice = h('p', { class: 'banner warn', hidden: true }, `Only ${maxEntries.toLocaleString('en')} changes are shown.`)
   const load = async () => {
-    const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?diff=${encodeURIComponent(since)}&versioned`, signal)
+    const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?diff=${encodeURIComponent(since)}`, signal)
     table.setRows(entries)
     notice.hidden = !truncated
   }

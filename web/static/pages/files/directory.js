@@ -77,19 +77,6 @@ function entryTable(place, refresh, versioned) {
 }
 
 /**
- * Marks the entries of a version whose counterparts in the current state S3 has versioned. A restore cannot replace those.
- * @param {Place} place
- * @param {Entry[]} entries
- * @param {AbortSignal} signal
- */
-async function markIrreplaceable({ medium, path }, entries, signal) {
-  if (!(await readObjectVersions(medium, '', signal)).versioning) return
-  const current = await readEntries(`${fileURL(medium, path)}?list&versioned`, signal)
-  const versioned = new Set(current.entries.filter(entry => entry.versioned).map(entry => entry.path))
-  for (const entry of entries) entry.versioned = versioned.has(entry.path)
-}
-
-/**
  * @param {HTMLElement} root
  * @param {HTMLElement} buttons in the page's head
  * @param {Place} place
@@ -108,8 +95,6 @@ export async function showDirectory(root, buttons, place, signal) {
     try {
       const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?list${place.version ? '' : '&versioned'}`, signal)
       versioned = !!(await probe)?.versioning
-      // The directory need not exist any more, and a version is readable while the current state is not.
-      if (place.version && may(place, 'write')) await markIrreplaceable(place, entries, signal).catch(() => {})
       table.setRows(entries)
       notice.textContent = `Only ${maxEntries.toLocaleString('en')} entries of this directory are shown.`
       notice.hidden = !truncated
