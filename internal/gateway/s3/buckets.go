@@ -101,7 +101,8 @@ func (q *request) createBucket() error {
 	if k := q.key; k.ReadOnly || k.Bucket != "" && k.Bucket != q.bucketName {
 		return accessDenied("The access key is read-only, or limited to another bucket.")
 	}
-	if _, err := q.readAll(maxRulesBody); err != nil { // It names a region, and any will do.
+	tags, err := q.readNewBucketTags()
+	if err != nil {
 		return err
 	}
 	b, err := q.findBucket(q.bucketName)
@@ -131,6 +132,9 @@ func (q *request) createBucket() error {
 		return err
 	}
 	if err := q.lockNewBucket(b, isNew); err != nil {
+		return err
+	}
+	if err := q.tagNewBucket(b, isNew, tags); err != nil {
 		return err
 	}
 	q.w.Header().Set("Location", "/"+q.bucketName)

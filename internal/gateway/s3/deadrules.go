@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -23,6 +24,47 @@ func whyNoKey(prefix string, exact bool) string {
 		return ""
 	}
 	return describe(err).message
+}
+
+// checkPolicyEffect refuses a valid policy with an action or a prefix that applies to nothing.
+func checkPolicyEffect(text []byte) error {
+	statements, err := decodePolicy(text)
+	for i := 0; i < len(statements) && err == nil; i++ {
+		err = statements[i].checkEffect()
+	}
+	return err
+}
+
+func (s statement) checkEffect() error {
+	var onObjects, onBucket bool
+	var subjects []grant
+	for _, resource := range s.Resource {
+		_, pattern, hasKeys := strings.Cut(resource, "/")
+		onObjects, onBucket = onObjects || hasKeys, onBucket || !hasKeys
+		if g, err := parsePattern(pattern); hasKeys && err == nil {
+			subjects = append(subjects, g)
+		}
+	}
+	if s.Effect == "Allow" && slices.Contains(s.Action, "s3:listbucket") {
+		listed, _ := s.listGrants() // parsePolicy reports the error.
+		subjects = append(subjects, listed...)
+	}
+	for _, g := range subjects {
+		if why := whyNoKey(g.Prefix, g.Exact && !g.List); why != "" {
+			return refuse(400, "MalformedPolicy", "%.200q in the policy can match no object. %s", g.Prefix, why)
+		}
+	}
+	for _, action := range s.Action {
+		ofBucket := action == "s3:listbucket" || action == actionPutBucketACL
+		switch {
+		case action == "s3:getbucketlocation": // Every grant includes it.
+		case ofBucket && !onBucket:
+			return refuse(400, "MalformedPolicy", "The action %s applies to no resource of its statement. It needs the bucket itself, without a slash.", action)
+		case !ofBucket && !onObjects:
+			return refuse(400, "MalformedPolicy", "The action %s applies to no resource of its statement. It needs keys, as in BUCKET/*.", action)
+		}
+	}
+	return nil
 }
 
 // checkLifecyclePrefix takes a prefix that may be nil.

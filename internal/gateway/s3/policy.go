@@ -200,7 +200,7 @@ func (q *request) putPolicy() error {
 		return err
 	}
 	grants, err := parsePolicy(text, q.bucket.Name)
-	if err != nil {
+	if err := cmp.Or(err, checkPolicyEffect(text)); err != nil {
 		return err
 	}
 	if len(grants) > 0 && q.bucket.Rules.block().BlockPolicy {

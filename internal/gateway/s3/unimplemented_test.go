@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -48,15 +50,57 @@ func TestElementsAreNotIgnored(t *testing.T) {
 	}
 	g.want(501, "EventHold", requestOf("alice", "PUT", "/alice/k?retention", "<R><EventHold>ON</EventHold></R>"))
 	g.want(501, "the element Future in Rule", requestOf("alice", "PUT", "/alice?object-lock", "<C><Rule><Future/></Rule></C>"))
+	g.want(501, "Location", requestOf("alice", "PUT", "/alice", "<C><Location><Type>LocalZone</Type></Location></C>"))
 	g.want(400, "Prefix occurs twice", requestOf("alice", "PUT", "/alice?lifecycle", "<L><Rule><Filter><Prefix>a</Prefix><Prefix/></Filter></Rule></L>"))
+}
+
+// creating is a backend in which the bucket alice does not exist until it is created.
+type creating struct {
+	*guarded
+	created bool
+}
+
+func (c *creating) Find(ctx context.Context, name string) (Bucket, error) {
+	if !c.created {
+		return Bucket{}, atoll.ErrNotExist
+	}
+	return c.guarded.Find(ctx, name)
+}
+
+func (c *creating) Create(context.Context, *Key, string) error {
+	c.created = true
+	return nil
+}
+
+func TestNewBucketKeepsItsTags(t *testing.T) {
+	g := newGuarded(t)
+	g.gateway.Backend = &creating{guarded: g}
+	const body = "<C><LocationConstraint>eu</LocationConstraint><Tags><Tag><Key>team</Key><Value>a</Value></Tag></Tags></C>"
+	for range 2 {
+		g.want(200, "", requestOf("alice", "PUT", "/alice", body))
+	}
+	g.want(409, "other tags", requestOf("alice", "PUT", "/alice", strings.Replace(body, "team", "other", 1)))
+	g.want(200, "<Key>team</Key>", requestOf("alice", "GET", "/alice?tagging", ""))
 }
 
 func TestRulesThatMatchNothingAreRefused(t *testing.T) {
 	g := newGuarded(t)
 	put := func(sub, body string) *http.Request { return requestOf("alice", "PUT", "/alice?"+sub, body) }
+	policy := func(action, resource, more string) *http.Request {
+		return put("policy", `{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:`+action+`","Resource":"arn:aws:s3:::alice`+resource+`"`+more+`}}`)
+	}
 	for prefix, why := range map[string]string{"/press/": "begins with a slash", "a//b": "A key is a path", "./a": "A key is a path", ".trash/": "reserved"} {
+		g.want(400, why, policy("GetObject", "/"+prefix+"*", ""))
+		g.want(400, why, policy("ListBucket", "", `,"Condition":{"StringEquals":{"s3:prefix":"`+prefix+`"}}`))
 		g.want(400, why, put("lifecycle", "<L><Rule><Status>Enabled</Status><Filter><Prefix>"+prefix+"</Prefix></Filter><Expiration><Days>1</Days></Expiration></Rule></L>"))
 	}
+	g.want(400, "names no key", policy("GetObject", "/", ""))
+	g.want(400, "applies to no resource", policy("GetObject", "", ""))
+	g.want(400, "applies to no resource", policy("ListBucket", "/*", ""))
+	for _, resource := range []string{"/*", "/.*", "/a/..*", "/.trash*", "/press/", "/one"} {
+		g.want(204, "", policy("GetObject", resource, ""))
+	}
+	g.want(204, "", policy("ListBucket", "", `,"Condition":{"StringEquals":{"s3:prefix":["","a/"]}}`))
 	for status, origins := range map[int][]string{
 		400: {"https://example.com/", "https://example.com/*", "example.com", "https://example.com:443", "https://a.test, https://b.test", ""},
 		200: {"*", "null", "https://*.example.com", "*.example.com", "http://localhost:3000", "http://[::1]:8080", "app://id"},
