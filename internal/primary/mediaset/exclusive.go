@@ -29,6 +29,8 @@ type ExclusiveOptions struct {
 	Receiving bool
 	// Locking says that the holder only sets the import lock, which may be set already. Others wait for it.
 	Locking bool
+	// Awaited makes others wait for the holder, as they do for a restore, instead of being refused.
+	Awaited bool
 }
 
 // Exclusive is the sole use of a medium's working state. It ends with Commit or Abort. If either
@@ -144,13 +146,13 @@ func (x *Exclusive) prepare(ctx context.Context) error {
 	}})
 }
 
-// brief reports whether x, which may be nil, is about to end: it sets the import lock, or has just
+// brief reports whether x, which may be nil, is about to end: it sets the import lock, restores, or has just
 // made a receiving medium an ordinary one.
 func (x *Exclusive) brief() bool {
 	if x == nil {
 		return false
 	}
-	return x.opts.Locking || x.receiving && !Receiving(x.o.medium.Info())
+	return x.opts.Locking || x.opts.Awaited || x.receiving && !Receiving(x.o.medium.Info())
 }
 
 // awaitBriefHolder waits for a brief holder, so that the caller is not refused because of it.

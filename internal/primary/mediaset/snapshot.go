@@ -53,8 +53,13 @@ func (o *Handle) Restore(ctx context.Context, number uint64) error {
 
 // RestoreSaved is Restore after the present state was saved as a version, which it deletes if it changes nothing.
 func (o *Handle) RestoreSaved(ctx context.Context, number, saved uint64) error {
+	return o.restore(ctx, nil, number, saved)
+}
+
+// restore is RestoreSaved for the holder of an Exclusive, which may be nil.
+func (o *Handle) restore(ctx context.Context, by *Exclusive, number, saved uint64) error {
 	i := &o.slot
-	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error {
+	return o.restartEngine(ctx, restart{by: by, meanwhile: func(ctx context.Context) error {
 		if err := o.RefuseObjectLock(ctx); err != nil {
 			return err
 		}

@@ -57,7 +57,14 @@ func (b *Backend) restoreAccess(ctx context.Context, q *atollv1.RestoreFromRemot
 	if why != "" {
 		notes = append(notes, fmt.Sprintf("not restored: the bucket rules of %s: %s", m.Name, why))
 	}
-	return notes, nil
+	if newest := q.At == nil && (q.All || q.Live || slices.Contains(q.Copies, c.Location.Name)); newest {
+		return notes, nil
+	}
+	blocked, err := blockPublicObjects(m)
+	if blocked {
+		notes = append(notes, fmt.Sprintf("objects of %s may have been made private since this copy; %s", m.Name, allowPublicObjects))
+	}
+	return notes, err
 }
 
 // noteRestored records who gets access by the restore of a medium.

@@ -118,7 +118,7 @@ func (b *Backend) exposedBy(ctx context.Context, rec catalog.Medium, version uin
 	defer cancel()
 	err := b.withFiles(ctx, rec, strconv.FormatUint(version, 10), func(then *fs.Client) error {
 		return b.withFiles(ctx, rec, "", func(now *fs.Client) error {
-			return s3.EachExposed(ctx, then, now, func(key string) error {
+			return s3.EachExposed(ctx, then, now, func(key string, _ uint64) error {
 				if len(lines) == maxAccessLines {
 					return fmt.Errorf("the list is full: %w", atoll.ErrTooLarge)
 				}

@@ -168,11 +168,15 @@ func (b *Backend) restoreUnopenable(ctx context.Context, rec catalog.Medium, spe
 			return nil, err
 		}
 	}
+	blocked, err := b.blockUnknownACLs(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
 	done, err := b.volumes.RestoreUnopenable(ctx, rec, v.Number, undoVersion(rec, v, save))
 	if err != nil {
 		return nil, naming.Named(err, rec)
 	}
-	out := &atollv1.RestoreVersionResponse{Version: b.versionMessage(rec, done.State, v, nil), Losses: describeLoss(done.Loss)}
+	out := &atollv1.RestoreVersionResponse{Version: b.versionMessage(rec, done.State, v, nil), Losses: append(describeLoss(done.Loss), blocked...)}
 	if save {
 		out.Saved = b.versionMessage(rec, done.State, done.Saved, nil)
 	}
