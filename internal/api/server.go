@@ -221,7 +221,7 @@ func serveProfiles(mux *http.ServeMux) {
 // serveCalls registers the services.
 func serveCalls(mux *http.ServeMux, o Options) {
 	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Backend, o.Backend}), connect.WithReadMaxBytes(1 << 20)}
-	opts = append(opts, connect.WithConditionalHandlerOptions(refuseUnknownSettings))
+	opts = append(opts, refuseUnknownFields())
 	b := o.Backend
 	mux.Handle(atollv1connect.NewClusterServiceHandler(clusterService{b}, opts...))
 	mux.Handle(atollv1connect.NewMemberServiceHandler(memberService{b}, opts...))

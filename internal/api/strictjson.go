@@ -6,17 +6,12 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 )
 
-// refuseUnknownSettings makes SetSettings refuse a JSON field that it does not know, such as a misspelled setting or
-// one of a later release. All other calls ignore such fields.
-func refuseUnknownSettings(spec connect.Spec) []connect.HandlerOption {
-	if spec.Procedure != atollv1connect.VolumeServiceSetSettingsProcedure {
-		return nil
-	}
-	return []connect.HandlerOption{connect.WithCodec(strictJSON("json")), connect.WithCodec(strictJSON("json; charset=utf-8"))}
+// refuseUnknownFields makes calls refuse a JSON field that they do not know: a misspelled "dryRun" must not delete.
+// The binary encoding goes on skipping unknown fields, which newer servers and clients send during an upgrade.
+func refuseUnknownFields() connect.HandlerOption {
+	return connect.WithHandlerOptions(connect.WithCodec(strictJSON("json")), connect.WithCodec(strictJSON("json; charset=utf-8")))
 }
 
 // strictJSON is a codec that fails on unknown fields. Its value is its name in a content type.

@@ -20,7 +20,7 @@ func (*settingsBackend) SetRedundancy(_ context.Context, r *atollv1.SetRedundanc
 	return &atollv1.Volume{Name: r.Name}, nil
 }
 
-func TestUnknownSettingIsRefused(t *testing.T) {
+func TestUnknownJSONFieldIsRefused(t *testing.T) {
 	_, local, _ := serve(t, Options{Backend: &settingsBackend{}})
 	for _, contentType := range []string{"application/json", "application/json; charset=utf-8"} {
 		for _, c := range []struct {
@@ -30,7 +30,8 @@ func TestUnknownSettingIsRefused(t *testing.T) {
 		}{
 			{"SetSettings", "minReplicas", http.StatusOK, "disk"},
 			{"SetSettings", "minReplica", http.StatusBadRequest, "minReplica"},
-			{"SetRedundancy", "minReplica", http.StatusOK, "disk"}, // Released calls go on ignoring unknown fields.
+			{"SetRedundancy", "min_replicas", http.StatusOK, "disk"},
+			{"DeleteVolume", "dryrun", http.StatusBadRequest, "dryrun"},
 		} {
 			reply, err := http.Post(local.URL+"/atoll.v1.VolumeService/"+c.call, contentType, strings.NewReader(`{"name":"disk","`+c.field+`":2}`))
 			if err != nil {
