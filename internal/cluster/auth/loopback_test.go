@@ -118,7 +118,9 @@ func TestOtherLocalUsersMustLogIn(t *testing.T) {
 		}, `"Code": "0"`, join},
 		{"metrics", func(u localUser) string { return u.api("GET", "/metrics", "") }, "payroll", join},
 		{"files", func(u localUser) string { return u.api("GET", "/fs/photos/", "") }, "", "unauthenticated"},
-		{"mimei", func(u localUser) string { return u.api("POST", "/webapi/", `Cs15"GetVarByContext"a2{es11"context_ppt"}z`) }, "", "log in with a name and password"},
+		{"mimei", func(u localUser) string {
+			return u.api("POST", "/webapi/", `Cs15"GetVarByContext"a2{es11"context_ppt"}z`)
+		}, "", "log in with a name and password"},
 		{"s3", func(u localUser) string { return u.http("PUT", "http://"+s.S3Addr()+"/photos", "") }, "", "AccessDenied"},
 	} {
 		if got := c.ask(root); !strings.Contains(got, c.served) {
@@ -173,6 +175,12 @@ func TestGuessingIsDelayedAtEveryGateway(t *testing.T) {
 		}
 		awaitRefusal(t, s, fmt.Sprintf("logins of %q are delayed after repeated wrong passwords", name))
 	}
+	const id = "IMPORTEDKEY"
+	clienttest.Succeeds(t)(clienttest.API(t, s).S3.CreateAccessKey(t.Context(), &atollv1.CreateAccessKeyRequest{User: "files-user", ImportId: id, ImportSecret: "short secret"}))
+	for i := range 5 {
+		u.http("GET", fmt.Sprintf("http://%s/photos/a?AWSAccessKeyId=%s&Expires=%d&Signature=guess%d", s.S3Addr(), id, time.Now().Unix()+600, i), "")
+	}
+	awaitRefusal(t, s, `logins of "`+id+`" are delayed`)
 	awaitRefusal(t, s, `Redis login refused: user "redis-user" or its password is wrong`)
 }
 

@@ -105,10 +105,7 @@ func (q *request) verifyForm(fields map[string]string) error {
 	if err := q.findKey(id); err != nil {
 		return err
 	}
-	if !verify(q.key.Secret) {
-		return errSignature
-	}
-	return nil
+	return q.judgeSignature(fields["signature"]+fields["x-amz-signature"], verify(q.key.Secret))
 }
 
 var errFormPolicy = refuse(400, "InvalidPolicyDocument", "The policy is not JSON in base64 with an expiration and valid conditions.")

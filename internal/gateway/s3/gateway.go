@@ -114,6 +114,8 @@ type Options struct {
 	// Hold, unless nil, calls end with the error of check once that refuses a key and a bucket as they are then, unless
 	// release was called before. key is nil for an anonymous client, and check gets nil for a key that has ended.
 	Hold func(key *Key, b Bucket, check func(*Key, Bucket) error, end func(error)) (release func())
+	// Attempt, unless nil, is auth.Service.Attempt. It gets the signatures of keys whose secrets could be guessed.
+	Attempt func(ctx context.Context, id, signature string, right bool) error
 	// Note, unless nil, records an event about a bucket. Count does so too, and sums up repetitions.
 	Note, Count func(ctx context.Context, bucket, text string)
 }

@@ -259,7 +259,21 @@ func (q *request) authenticate() (err error) {
 		payload = emptySHA256
 	}
 	q.signer = newSigner(q.key.Secret, a.credential, a.time)
-	if !q.signer.verifyRequest(a, q.r, q.query, payload) {
+	return q.judgeSignature(a.signature, q.signer.verifyRequest(a, q.r, q.query, payload))
+}
+
+// randomSecret is the length of the secrets that S3 servers generate. A person may have chosen a shorter one.
+const randomSecret = 40
+
+// judgeSignature returns errSignature unless a signature is right. It slows down the guessing of short secrets only,
+// because anybody who has a presigned URL can send wrong signatures in its key's name.
+func (q *request) judgeSignature(signature string, right bool) error {
+	if q.Attempt != nil && len(q.key.Secret) < randomSecret {
+		if err := q.Attempt(q.ctx, q.key.ID, signature, right); errors.Is(err, atoll.ErrTimeout) {
+			return &apiError{503, "SlowDown", err.Error()}
+		}
+	}
+	if !right {
 		return errSignature
 	}
 	return nil

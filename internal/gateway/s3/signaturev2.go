@@ -94,12 +94,11 @@ func (q *request) authenticateV2() error {
 		return err
 	}
 	head := q.r.Method + "\n" + canonicalHeadersV2(header, a.date)
-	for _, path := range q.pathsV2() {
-		if verifyV2(q.key.Secret, head+path+parameters, a.signature) {
-			return q.adoptQueryHeaders()
-		}
+	right := slices.ContainsFunc(q.pathsV2(), func(path string) bool { return verifyV2(q.key.Secret, head+path+parameters, a.signature) })
+	if err := q.judgeSignature(a.signature, right); err != nil {
+		return err
 	}
-	return errSignature
+	return q.adoptQueryHeaders()
 }
 
 // pathsV2 returns the spellings of the request's bucket and key that a client may have signed.

@@ -85,7 +85,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 			return env.Catalog.State().RequireLevel(catalog.LevelObjectVersions, "object versioning", atoll.ErrUnsupported)
 		},
 		LongestLock: func() time.Duration { return env.Catalog.State().Overrides.MaxLock },
-		Clock:       env.Catalog.Clock(), Note: f.note, Count: f.count, Hold: f.hold,
+		Clock:       env.Catalog.Clock(), Note: f.note, Count: f.count, Hold: f.hold, Attempt: env.Auth.Attempt,
 	})
 	var public *listen.Listener
 	if env.Gateway && f.cfg.Addr != "" && f.cfg.Addr != "none" {
