@@ -198,10 +198,11 @@ const (
 	Mirror      State = reserved + "mirror"       // The medium is read-only, as a member of the mirror of this name.
 	BucketRules State = reserved + "bucket.rules" // BucketRules has a bucket's policy, tags, and rules for CORS and expiry.
 	WasBucket   State = reserved + "bucket.was"   // The pages may be those of a bucket. See HasBucketPages.
+	ReplicaOf   State = reserved + "replica-of"   // A database is read-only, as a replica of the Redis server at this address.
 )
 
 func states() []State {
-	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror, BucketRules, WasBucket}
+	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror, BucketRules, WasBucket, ReplicaOf}
 }
 
 // Of returns the state's text in a record, empty if there is none.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,8 +36,8 @@ const (
 )
 
 // follower makes a database a replica of one database of a Redis server. It imports a snapshot, all
-// or nothing, and then replays the source's commands. It lives in memory: when the database closes
-// here, it ends.
+// or nothing, and then replays the source's commands. It lives in memory, with the source's password: when
+// the database closes here, it ends, and leaves the database read-only (interrupted).
 type follower struct {
 	s          *Server
 	user, name string
@@ -106,6 +107,19 @@ func (f *follower) stop() (remark string) {
 		return " but the database may be behind its source, for its state was " + before.describe()
 	}
 	return ""
+}
+
+var errInterrupted = errors.New("following has ended, as by a restart, failover or restore; repeat REPLICAOF, or send REPLICAOF NO ONE")
+
+// interrupted returns a failed follower that stands for the one which a replica has lost. It returns nil if d is nil or
+// no replica.
+func interrupted(d *db.DB) *follower {
+	if d == nil || d.Source() == "" {
+		return nil
+	}
+	host, port, _ := net.SplitHostPort(d.Source()) // It is an endpoint's address.
+	n, _ := strconv.ParseInt(port, 10, 64)
+	return &follower{source: endpoint{host: host, port: n}, state: followerStatus{phase: phaseFailed, err: errInterrupted, db: d}}
 }
 
 // hold opens the database and makes it read-only.

@@ -128,13 +128,14 @@ func (c *conn) replicaof(_ *db.Tx, a [][]byte) {
 		return
 	}
 	if len(a) == 3 && is(a[1], "no") && is(a[2], "one") {
+		s, user, name := c.l.s, c.user, c.dbName
 		c.atPrimary(a, false, func(o opened, f *follower) func() {
 			o.leave()
-			reply := "OK"
-			if f != nil {
-				reply += f.stop()
+			remark, err := s.stopFollowing(user, name, o.DB, f)
+			if err != nil {
+				return func() { c.err(err) }
 			}
-			return func() { c.status(oneLine(reply)) }
+			return func() { c.status(oneLine("OK" + remark)) }
 		})
 		return
 	}
@@ -159,6 +160,28 @@ func (c *conn) replicaof(_ *db.Tx, a [][]byte) {
 			}
 		}
 	})
+}
+
+// stopFollowing makes a replica writable. d and its follower f may be nil.
+func (s *Server) stopFollowing(user, name string, d *db.DB, f *follower) (remark string, err error) {
+	switch {
+	case f != nil:
+		remark = f.stop()
+	case interrupted(d) != nil:
+		remark = " but the database may be behind its source, for following had ended"
+	default:
+		return "", nil
+	}
+	return remark, s.setSource(user, name, "")
+}
+
+func (s *Server) setSource(user, name, source string) error {
+	if s.o.SetSource == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.running, syncLimit)
+	defer cancel()
+	return s.o.SetSource(ctx, user, name, source)
 }
 
 func oneLine(text string) string { return strings.NewReplacer("\r", " ", "\n", " ").Replace(text) }
@@ -225,14 +248,21 @@ func (f *follower) start(old *follower) (remark string, err error) {
 	if err := f.hold(); err != nil {
 		return "", err
 	}
-	if err := f.s.followers.add(f); err != nil {
-		f.held.leave() // The database stays read-only if it has another follower.
-		if !errors.Is(err, atoll.ErrBusy) {
-			f.held.DB.SetReplaying(false)
+	d := f.held.DB
+	before := d.Source()
+	if err = f.s.setSource(f.user, f.name, f.source.address()); err == nil {
+		if err = f.s.followers.add(f); err == nil {
+			return remark, nil
 		}
-		return "", err
 	}
-	return remark, nil
+	defer f.held.leave()
+	if f.s.followers.find(f.user, f.name, d) == nil { // The database stays read-only if it has another follower.
+		d.SetReplaying(false)
+		if d.Source() != before {
+			err = errors.Join(err, f.s.setSource(f.user, f.name, before))
+		}
+	}
+	return "", err
 }
 
 func (c *conn) role(_ *db.Tx, a [][]byte) {
@@ -243,7 +273,7 @@ func (c *conn) role(_ *db.Tx, a [][]byte) {
 	}
 	c.atPrimary(a, false, func(o opened, f *follower) func() {
 		o.leave()
-		return func() { c.roleOf(f) }
+		return func() { c.roleOf(cmp.Or(f, interrupted(o.DB))) }
 	})
 }
 
@@ -264,13 +294,13 @@ func (c *conn) roleOf(f *follower) {
 	c.int(st.offset())
 }
 
-// follower returns the follower of the selected database, if it has one at this server.
+// follower returns the follower of the selected database, if it has or had one at this server.
 func (c *conn) follower() *follower {
 	var d *db.DB
 	if o := c.l.s.known(c.user, c.dbName); o != nil {
 		d = o.DB
 	}
-	return c.l.s.followers.find(c.user, c.dbName, d)
+	return cmp.Or(c.l.s.followers.find(c.user, c.dbName, d), interrupted(d))
 }
 
 // replicationInfo returns the replication section of INFO. It knows of a follower at its primary only.

@@ -54,6 +54,9 @@ type Options struct {
 	// nobody else on it. It returns the database, which does not move before Leave; with a nil load,
 	// that is all it does. Without Replace, REPLICAOF is refused.
 	Replace func(ctx context.Context, user, name string, load func(*db.DB) error) (Database, error)
+	// SetSource durably sets the db.DB.Source of a database whose primary is this server. If it is nil, a database
+	// becomes writable when its follower ends.
+	SetSource func(ctx context.Context, user, name, source string) error
 	// Peek tells of a database without opening it, or returns an *Elsewhere. It may be nil.
 	Peek func(ctx context.Context, user, name string) (PeekResult, error)
 	// Swap exchanges two numbered databases of a user and closes them, or returns an *Elsewhere for the

@@ -77,7 +77,8 @@ type DB struct {
 	readers sync.WaitGroup // of the index, who do not have the turn
 	reading sync.Map       // the open *Reader, as keys
 
-	replaying atomic.Bool // changed in a turn
+	replaying atomic.Bool  // changed in a turn
+	source    atomic.Value // The string of Source is changed in a turn too.
 
 	unconfirmed func() (from, to time.Time, found bool)
 	passedOver  bool // The last sweep has left unconfirmed expiries. The turn guards this field.

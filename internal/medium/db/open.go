@@ -27,6 +27,8 @@ type Options struct {
 	Split bool
 	// Version opens a version, to read. Time stands still in it.
 	Version bool
+	// Source is the first value of DB.Source.
+	Source string
 	// Older keeps long strings whole, for servers of an older release that may open it too.
 	Older bool
 	// OlderServers reports whether servers that cannot read the expiry of hash fields may still open
@@ -77,6 +79,8 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version, older: o.Older, olderServers: o.OlderServers, noPacking: o.NoPacking,
 		clock: o.Clock, unconfirmed: o.Unconfirmed, txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
 		drafts: make(map[uint64]*Draft), quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
+	db.source.Store(o.Source)
+	db.replaying.Store(o.Source != "")
 	if db.log == nil {
 		db.log = slog.New(slog.DiscardHandler)
 	}

@@ -16,13 +16,26 @@ import (
 var ErrReplaying = fmt.Errorf("the database follows another server: %w", atoll.ErrReadOnly)
 
 // SetReplaying begins or ends a replay. During one, Update, Clear and Commit fail with atoll.ErrReadOnly;
-// those who write in turns of their own must ask Replaying. The setting is not stored.
+// those who write in turns of their own must ask Replaying. A database with a Source never ends its replay.
 func (db *DB) SetReplaying(on bool) {
 	tx := db.Enter()
 	defer tx.Leave()
-	db.replaying.Store(on)
+	db.replaying.Store(on || db.Source() != "")
 	db.sweepBy(tx.now)
 }
+
+// SetSource names the server of which the database is a replica, and begins a replay. The empty name ends both.
+// The caller stores the name for the next Open.
+func (db *DB) SetSource(source string) {
+	tx := db.Enter()
+	defer tx.Leave()
+	db.source.Store(source)
+	db.replaying.Store(source != "")
+	db.sweepBy(tx.now)
+}
+
+// Source returns the server of which the database is a replica, or "".
+func (db *DB) Source() string { return db.source.Load().(string) }
 
 // Replaying reports whether a replay is under way.
 func (db *DB) Replaying() bool { return db.replaying.Load() }

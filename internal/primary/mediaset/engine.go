@@ -46,7 +46,8 @@ type EngineSlot struct {
 	version   uint64 // version is the version's number, or 0 for a working state.
 	restored  bool   // The first engine has been replaced.
 
-	servesFor func() time.Duration // servesFor is nil for a version.
+	servesFor func() time.Duration  // servesFor is nil for a version.
+	record    func() catalog.Medium // record returns the current one. It is nil for a version.
 
 	holder   atomic.Pointer[Exclusive] // holder changes under Set.mu.
 	noEngine bool                      // The medium was receiving or deleted when it was opened, so others change its pages.
@@ -138,8 +139,12 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 		}
 		return f, nil
 	case catalog.KindDB:
+		var source string
+		if i.record != nil {
+			source = settings.ReplicaOf.Of(i.record())
+		}
 		d, err := db.Open(ctx, vol, db.Options{
-			Split: settings.Of(rec).Keyspace == settings.Split, Version: vol.ReadOnly(), Older: older, Memory: v.databases, Log: log,
+			Split: settings.Of(rec).Keyspace == settings.Split, Version: vol.ReadOnly(), Source: source, Older: older, Memory: v.databases, Log: log,
 			Clock:        func() int64 { return v.cat.Clock().Now().UnixMilli() },
 			Unconfirmed:  func() (from, to time.Time, found bool) { return v.cat.Clock().Read().Unconfirmed() },
 			OlderServers: func() bool { return v.cat.State().Cluster.Level < catalog.LevelFieldExpiry },

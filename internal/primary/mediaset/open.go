@@ -186,7 +186,7 @@ func (v *Set) openVolume(ctx context.Context, o *Handle, rec catalog.Medium) (er
 	o.export = v.opts.NewExport(o)
 	if err = tidyImports(ctx, o); err == nil {
 		o.slot.quota, o.slot.epoch, o.slot.servesFor = o.quota, m.Epoch(), m.ServesFor
-		o.slot.keptSince = m.HeadKeptSince()
+		o.slot.keptSince, o.slot.record = m.HeadKeptSince(), m.Info
 		o.slot.noEngine = Receiving(m.Info()) || isDeleted(m.Info())
 		err = o.slot.open(ctx, v, o.volume, rec)
 	}

@@ -56,6 +56,7 @@ var stateFates = map[string]string{
 	"bucket.rules": inCopy, "bucket.was": inCopy,
 	"staging": transient, "import-lock": transient, "attachments": transient, "incomplete": transient,
 	"kept": derived, "mirror": reported,
+	"replica-of":   "excused: a copy follows no Redis server",
 	"limits.admin": "excused: the limits in force come back, as an administrator's",
 }
 
