@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/e2e/rig"
 )
 
 // Atoll reads typed values and saved files as their authors meant them.
@@ -15,7 +17,7 @@ func TestInputAsTypedAndSaved(t *testing.T) {
 	s := startServer(t)
 	says := func(code int, want string, args ...string) {
 		t.Helper()
-		if r := command(t, s.env, "", atollPath, append([]string{"--server", s.socket()}, args...)...); r.code != code || !strings.Contains(r.out+r.err, want) {
+		if r := command(t, s.env, "", atollPath, rig.Override(append([]string{"--server", s.socket()}, args...))...); r.code != code || !strings.Contains(r.out+r.err, want) {
 			t.Errorf("%q: %+v; want exit code %d and %q", args, r, code, want)
 		}
 	}
