@@ -40,6 +40,18 @@ import { noteList } from './tasks.js'
 const namesIn = (text, known) => text.split(/\r?\n/).map(line => known?.includes(line) ? line : line.trim()).filter(Boolean)
 
 /**
+ * Refuses a name that nothing has, which would make the rule look as if it covered something.
+ * @param {string[]} names
+ */
+async function checkExist(names) {
+  for (const path of names) {
+    await call('NamespaceService/GetEntry', { path: path.replace(/\/$/, '') }).catch(error => {
+      throw error.code === 'NOT_EXIST' ? new UserError(`Nothing is called “${path}”. Give one name on each line.`) : error
+    })
+  }
+}
+
+/**
  * Adds a rule or, if the given one has a name, changes it.
  * @param {Partial<Rule>} rule
  * @param {string[]} remotes the choice for a new rule
@@ -71,6 +83,7 @@ function editRule(rule, remotes) {
       if (!rule.name && rules.some(other => other.name === name)) throw new UserError(`The rule ${name} exists already.`)
       const paths = namesIn(lines, rule.paths)
       const exclude = namesIn(excluded, rule.exclude)
+      await checkExist([...paths, ...exclude].filter(path => !rule.paths?.includes(path) && !rule.exclude?.includes(path)))
       const all = paths.length === 0
       const keepDeleted = deletedFor ? `${await parseSeconds(deletedFor)}s` : undefined
       const request = { name, remote, paths, all, keep, exclude, at, timeZone, keepDeleted, lock: rule.lock }
