@@ -37,8 +37,8 @@ func (w *world) loseDiskInStorm() {
 	w.afterFaults("unset the cluster's minimum", func() error { return setConfig("") })
 	time.Sleep(5 * time.Second) // The primaries learn of the minimum.
 
-	// The first three can lower the redundancy. The others would wait for the new disk.
-	unsafe := []string{"create", "redundancy", "minimum", "copy", "encrypt", "drain"}
+	// The first four can lower the redundancy. The others would wait for the new disk.
+	unsafe := []string{"create", "reused name", "redundancy", "minimum", "copy", "encrypt", "drain"}
 	defer func(all []action) { w.plan.actions = all }(w.plan.actions)
 	w.plan.actions = append(filter(w.plan.actions, func(a action) bool { return !slices.Contains(unsafe, a.name) }), action{"verify", verify})
 
