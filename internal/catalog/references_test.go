@@ -47,8 +47,8 @@ var otherTextFields = map[string]string{
 	"RemoteJob":  "ID Remote Rule CopyID Source Parent Origin Position Notes Error ErrorKind Hint",
 	"RemoteCopy": "Keep Rule Error", "RemoteRule": "Name Remote Keep", "RemoteScrub": "Error", "RestoreLoss": "Files", "RuleLocks": "Error",
 	"RuleOptions": "At TimeZone", "RuleState": "Error", "Schedule": "Spec Last", "Sentinel": "Addr", "SignOn": "Issuer Subject Suspended",
-	"SignOnCheck": "RefreshToken ClientID Failure", "Stall": "Err", "Trash": "Source ExcludedBy", "User": "Hash Salt",
-	"VolumeGateway": "Wire", "Webhook": "URL",
+	"SignOnCheck": "RefreshToken ClientID Failure UserInfoClaim", "Stall": "Err", "Trash": "Source ExcludedBy", "User": "Hash Salt",
+	"MirrorOwner": "Account", "VolumeGateway": "Wire", "Webhook": "URL",
 }
 
 // storedTextFields reads the source, since reflection could not find a new type of record.

@@ -124,7 +124,7 @@ func (m mimeiBackend) Account(ctx context.Context, name string) (string, error) 
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		return "", nil
 	}
-	return u.Account() + u.Salt, err
+	return cmp.Or(u.Account(), u.Salt), err
 }
 
 // Register implements mimei.Backend.
