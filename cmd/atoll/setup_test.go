@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -56,7 +57,7 @@ func TestSetupFile(t *testing.T) {
 	c := loadText(t, text)
 	got := slices.Concat([]string{c.Listen, c.NBD, c.Redis, c.Join, c.Token, c.Data, c.Rack}, c.Disks, c.Roles)
 	want := []string{"[fd00::2]:7400", "[fd00::2]:10809", "none", "one:7400", wellFormedToken, dir + "/data", rack, dir + "/a", "/mnt/b", "node", "gateway"}
-	if !slices.Equal(got, want) || c.Memory != 1500e6 || !c.PrivateMetrics {
+	if !slices.Equal(got, want) || c.Memory != 1500e6 || c.PrivateMetrics != listen.LoginAlways {
 		t.Errorf("%q, want %q, from:\n%s", got, want, text)
 	}
 }
