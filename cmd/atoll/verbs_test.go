@@ -77,10 +77,15 @@ func (s shell) prints(want, format string, args ...any) {
 	}
 }
 
+// write replaces a medium's text. It deletes the version that an import saves, so that all kinds have the same versions.
 func (s shell) write(k testKind, name, text string) {
 	s.Helper()
-	if code, _, errOut := s.try(k.encode(text), k.write, name); code != 0 {
+	code, _, errOut := s.try(k.encode(text), k.write, name)
+	if code != 0 {
 		s.Fatalf("write to %s: %s", name, errOut)
+	}
+	if _, rest, saved := strings.Cut(errOut, "undo with: atoll restore "); saved {
+		s.run("rm %s", strings.Fields(rest)[0])
 	}
 }
 
