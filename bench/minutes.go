@@ -38,7 +38,8 @@ func (b *versionsBench) minutesIn(ctx context.Context, c *cluster) error {
 	if err := b.takeDay(ctx, c, volumes[1], e, count); err != nil {
 		return err
 	}
-	if err := c.run(ctx, "schedule", "scheduled", fmt.Sprint("every=1m:", count), "--lock", "1d", "--skip-unchanged"); err != nil {
+	// The schedule will displace the day's versions, which needs a confirmation.
+	if err := c.run(ctx, "schedule", "scheduled", fmt.Sprint("every=1m:", count), "--lock", "1d", "--skip-unchanged", "--yes"); err != nil {
 		return err
 	}
 	// A round lasts a minute. The scheduled volume has the half in which its version is taken, so a version
