@@ -56,8 +56,9 @@ func (r *comparison) mountNew(ctx context.Context, d *deployment, medium, archiv
 	return m, err
 }
 
+// detachMount needs force, because an unmount after a crash waits for the replay of the journal.
 func detachMount(dir string) error {
-	if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
+	if err := unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount %s: %w", dir, err)
 	}
 	return nil

@@ -75,7 +75,7 @@ func (c mountClient) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if _, err := c.root.Mounts.Unmount(ctx, &atollv1.UnmountRequest{Dir: c.mount, Force: true}); err != nil {
-		_ = syscall.Unmount(c.mount, syscall.MNT_DETACH) // The server has exited and left the mount behind.
+		_ = syscall.Unmount(c.mount, syscall.MNT_FORCE|syscall.MNT_DETACH) // The server has exited and left the mount behind.
 	}
 }
 

@@ -27,10 +27,11 @@ func (w workDirs) withOwnMounts(job func()) {
 	<-done
 }
 
-// unmount detaches what is mounted in the directories, in the calling thread's namespace.
+// unmount detaches what is mounted in the directories, in the calling thread's namespace. Without force, that
+// would wait for a FUSE server that a test has left stopped.
 func (w workDirs) unmount() {
 	for _, dir := range w.mounts() {
-		if unix.Unmount(dir, unix.MNT_DETACH) != nil {
+		if unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) != nil {
 			_, _ = output("fusermount3", "-uz", dir) // The mount then stays in the list.
 		}
 	}
