@@ -1,13 +1,17 @@
 package cli
 
 import (
+	"context"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
@@ -65,6 +69,7 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		"fs deleted photos:/2024 --days 0":             "a whole file system",
 		"fs deleted photos --days 0":                   reachesServer,
 		"cp --recursive=false a photos:/":              "always copied recursively",
+		"snap purge disk1@monday --yes":                "without a version",
 		"mount --read-only":                            "--read-only needs the command's arguments",
 		"volume attach disk1 --foreground --mkfs ext4": "--foreground cannot be combined with --mkfs",
 		"volume import disk.img disk1 --force":         "--force needs --overwrite",
@@ -84,6 +89,33 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		if !strings.Contains(stderr.String(), want) || (code == client.ExitUsage) == (want == reachesServer) {
 			t.Errorf("atoll %s: exit code %d, %q; want %q", line, code, stderr.String(), want)
 		}
+	}
+}
+
+// existingVolume is a server on which every volume exists.
+type existingVolume struct{ fakeServer }
+
+func (*existingVolume) CreateVolume(context.Context, *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
+	return nil, atoll.ErrExist
+}
+
+func TestOverwriteRefusesOtherSettings(t *testing.T) {
+	v := &atollv1.Volume{Name: "disk1", SizeBytes: 1 << 20, Replicas: 1, Redundancy: "replicas=1", Cache: "writeback"}
+	serveFake(t, &existingVolume{fakeServer{volumes: []*atollv1.Volume{v}}})
+	image := filepath.Join(t.TempDir(), "disk.raw")
+	if err := os.WriteFile(image, []byte("data"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, flag := range []string{"size=2M", "replicas=3", "redundancy=ec=2+1", "min-replicas=1", "cache=writethrough", "class=ssd", "compress"} {
+		name, _, _ := strings.Cut(flag, "=")
+		code, _, stderr := run(t, "volume", "import", image, "disk1", "--overwrite", "--"+flag)
+		if code != client.ExitUsage || !strings.Contains(stderr, "another --"+name) {
+			t.Errorf("--%s: exit code %d, %q", flag, code, stderr)
+		}
+	}
+	same := ImportOptions{Req: atollv1.CreateVolumeRequest{SizeBytes: 1 << 20, Replicas: 1, Cache: "writeback", DiskClass: "any"}}
+	if err := same.checkKeptSettings(v); err != nil {
+		t.Errorf("the volume's own settings: %v", err)
 	}
 }
 

@@ -14,6 +14,9 @@ import (
 // meanwhile. It fails with ErrBusy while the volume has clients. It first saves the old contents as a version, and a
 // failure changes nothing. With o.discard it saves none, and writes a raw image in place.
 func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags, o *ImportOptions) (res transfer.Result, err error) {
+	if err := o.checkKeptSettings(v); err != nil {
+		return res, err
+	}
 	// Decoded input always needs a rollback point, because damage may show at its end.
 	req := &atollv1.BeginImportRequest{Name: v.Name, Backup: !o.discard, InPlace: o.discard && src.format().Literal()}
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {

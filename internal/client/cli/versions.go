@@ -307,6 +307,9 @@ func (a *App) snapPurge() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if s.Version != "" {
+				return client.Usagef("purge deletes all versions; want %s without a version, or use rm", s.Name)
+			}
 			if !dry && !yes {
 				ok, err := a.confirm("delete all versions of %s?", s.Name)
 				if err != nil || !ok {
