@@ -161,6 +161,9 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 		w.Header().Set("Allow", allowedMethods)
 		return fmt.Errorf("method %s: %w", r.Method, atoll.ErrUnsupported)
 	}
+	if err := checkQuery(r); err != nil {
+		return err
+	}
 	if err := q.davRefusal(); err != nil {
 		return err
 	}
