@@ -185,9 +185,6 @@ func (a *App) OpenSource(ctx context.Context, path string) (Source, func() error
 // ImportRaw makes a volume of a raw image, or writes it into one.
 func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) (v *atollv1.Volume, res transfer.Result, err error) {
 	req, overwrite := &o.Req, o.overwrite
-	if o.discard && !overwrite {
-		return nil, res, client.Usagef("--discard needs --overwrite")
-	}
 	empty := fmt.Errorf("image %s is empty: %w", src.name, atoll.ErrInvalid)
 	if src.Size == 0 && !o.Empty {
 		return nil, res, empty

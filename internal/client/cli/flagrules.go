@@ -50,7 +50,7 @@ func flagRules() map[string][]flagRule {
 		"volume create":        {excludes("order", "object-size")},
 		"volume export":        export,
 		"volume export-diff":   export,
-		"volume import":        {needs("force", "overwrite"), excludes("order", "object-size")},
+		"volume import":        {needs("force", "overwrite"), needs("discard", "overwrite"), excludes("order", "object-size")},
 		"volume trash purge":   purgeTrash,
 		"volume trash restore": restoreTrash,
 	}
