@@ -52,6 +52,8 @@ var actions = []action{
 	{"join", join},
 	{"minimum", setMinimum},
 	{"rule", addRule},
+	{"shorter rule", shortenRule},
+	{"schedule", changeSchedule},
 	{"reused name", reuseNames},
 }
 
@@ -221,7 +223,13 @@ func resize(w *world, m *medium) error {
 		return errSkipped
 	}
 	size := int64(1) << (20 + w.rng.IntN(24)) // The map's depth changes with the size.
-	return errorOf(call(w, w.api().Volumes.ResizeVolume, &atollv1.ResizeVolumeRequest{Name: m.name, SizeBytes: size, Shrink: true}))
+	request := &atollv1.ResizeVolumeRequest{Name: m.name, SizeBytes: size, Shrink: true}
+	_, err := call(w, w.api().Volumes.ResizeVolume, request)
+	if errors.Is(err, api.ErrUnconfirmed) {
+		m.pause()
+		_, err = call(w, w.api().Volumes.ResizeVolume, request)
+	}
+	return err
 }
 
 func trash(w *world, m *medium) error {

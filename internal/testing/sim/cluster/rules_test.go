@@ -19,6 +19,7 @@ type rule struct {
 	period time.Duration
 	keep   int
 	seen   []*atollv1.Copy // The store had these scheduled copies when it was last listed.
+	spared spared
 }
 
 // addRule sets a rule, or sets it again, which runs it. The operator removes it after the episode's other repairs.
@@ -43,8 +44,11 @@ func addRule(w *world, _ *medium) error {
 }
 
 func (r *rule) set() error {
-	keep := fmt.Sprintf("every=%v:%d", r.period, r.keep)
-	return errorOf(call(r.w, r.w.api().Remotes.SetRemoteRule, &atollv1.SetRemoteRuleRequest{Name: ruleName, Remote: remoteName, All: true, Keep: keep}))
+	return errorOf(call(r.w, confirmed(r.w.api().Remotes.SetRemoteRule), r.request()))
+}
+
+func (r *rule) request() *atollv1.SetRemoteRuleRequest {
+	return &atollv1.SetRemoteRuleRequest{Name: ruleName, Remote: remoteName, All: true, Keep: fmt.Sprintf("every=%v:%d", r.period, r.keep)}
 }
 
 // finish demands that the rule catches up once the faults have ended and that all copies are intact, and removes it.
@@ -124,5 +128,5 @@ func (r *rule) expired(old *atollv1.Copy, copies []*atollv1.Copy) bool {
 			later[period(c)] = true
 		}
 	}
-	return later[period(old)] || len(later) >= r.keep
+	return later[period(old)] || len(later) >= max(r.keep, r.spared.periods(old))
 }
