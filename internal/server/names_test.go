@@ -198,7 +198,8 @@ func users(t *testing.T, c *api.Client) {
 	ctx := t.Context()
 	_, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob", Strict: true})
 	want(t, err, atoll.ErrInvalid)
-	u, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob", Password: "secret", Strict: true})
+	// The subtest "tree" has given directories to that name.
+	u, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob", Password: "secret", Strict: true, Adopt: true})
 	if err != nil || !u.HasPassword || !u.Strict {
 		t.Errorf("made %v %v", u, err)
 	}

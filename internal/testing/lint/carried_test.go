@@ -46,6 +46,9 @@ var recordFates = map[string]string{
 
 	"signon/secret": reported, "signon/check/": "excused: a restored user of single sign-on is suspended until the next sign-in",
 
+	"state/access-pause": "excused: a restore that brings passwords or keys to a new cluster pauses access by itself",
+	"former-user/":       "excused: the description has the salt of each present user, and a name that owns anything is refused",
+
 	"media/pin/":   "excused: a clone comes back as a full medium",
 	"media/trash/": "excused: a medium in the trash comes back as a deleted one",
 	"secret/":      "excused: it signs the keys of NBD clients, which last a day",

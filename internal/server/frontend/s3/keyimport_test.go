@@ -43,6 +43,7 @@ func TestImportedKeyWorksAndIsRestored(t *testing.T) {
 
 		fresh := startEmpty(t, store)
 		fresh.restore(t, &atollv1.RestoreFromRemoteRequest{Live: true})
+		fresh.resumeAccess(t)
 		b.at(fresh.primary).wantContent("k", "text")
 		clienttest.Succeeds(t)(fresh.root.S3.RevokeAccessKey(t.Context(), &atollv1.RevokeAccessKeyRequest{Id: id}))
 		b.at(fresh.primary).want("InvalidAccessKeyId", "GET", "k", "")

@@ -37,6 +37,7 @@ func TestLargestLifecycleIsRestored(t *testing.T) {
 
 		fresh := startEmpty(t, store)
 		fresh.restore(t, &atollv1.RestoreFromRemoteRequest{Live: true})
+		fresh.resumeAccess(t)
 		wantEqual(t, "the rules", strings.Count(b.at(fresh.primary).want(200, "GET", "?lifecycle", "").body, "<Rule>"), 1000)
 	})
 }

@@ -150,6 +150,7 @@ func TestRestoredCopyKeepsObjectLock(t *testing.T) {
 
 		fresh := startEmpty(t, store)
 		fresh.restore(t, &atollv1.RestoreFromRemoteRequest{Live: true})
+		fresh.resumeAccess(t)
 		wantLocked(t)(fresh.root.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "backups"}))
 		wantEqual(t, "the level of copies", ingest.LayoutOf(fresh.primary.Env().Catalog, fresh.record(t, "backups")).Level, catalog.LevelObjectVersions)
 		b.at(fresh.primary).wantContent(locked, "k")
