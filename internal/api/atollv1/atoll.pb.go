@@ -9528,7 +9528,7 @@ type RestoreVersionResponse struct {
 	Version       *Version               `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Saved         *Version               `protobuf:"bytes,2,opt,name=saved,proto3" json:"saved,omitempty"`
 	Losses        []string               `protobuf:"bytes,3,rep,name=losses,proto3" json:"losses,omitempty"`   // what damage had taken from the replaced state, in words
-	Exposed       []string               `protobuf:"bytes,4,rep,name=exposed,proto3" json:"exposed,omitempty"` // the objects of a bucket that the restore has made public again, in words
+	Exposed       []string               `protobuf:"bytes,4,rep,name=exposed,proto3" json:"exposed,omitempty"` // the objects of a bucket that the version would have exposed and that stay private, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -215,7 +215,7 @@ func describeVersionCall(c api.Call) (spec, text string) {
 		if r.GetSaved() != nil {
 			before = "saved as version " + versionLabel(r.Saved)
 		}
-		return actual(r.GetVersion()), "restore {kind} to version {version} (previous state " + before + ")" + summarizeExposed(r.GetExposed())
+		return actual(r.GetVersion()), "restore {kind} to version {version} (previous state " + before + ")" + summarizeKeptPrivate(r.GetExposed())
 	case *atollv1.UpdateVersionRequest:
 		v := response[atollv1.Version](c)
 		var verbs []string

@@ -4,27 +4,15 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
-	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
-	"github.com/atollstore/atoll/internal/gateway/s3"
-	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 // A restore can bring back access that has ended since. This file tells the operator which.
 
-const (
-	// maxAccessLines bounds the lines about each kind of access.
-	maxAccessLines = 1000
-	// exposedLimit bounds the search for the objects that a restore makes public.
-	exposedLimit = 5 * time.Second
-	// uncheckedObjects begins the last line about such objects if the search was cut short.
-	uncheckedObjects = "objects that were not checked may be public again by their ACLs"
-)
+// maxAccessLines bounds the lines about each kind of access.
+const maxAccessLines = 1000
 
 // capLines cuts a list to maxAccessLines, and says so. all tells where the rest is.
 func capLines(lines []string, all string) []string {
@@ -106,53 +94,4 @@ func describeUser(u catalog.User) string {
 		password = "with a password"
 	}
 	return fmt.Sprintf("%s %q exists, %s", role, u.Name, password)
-}
-
-// exposedBy describes the objects that are public by their ACL in a version of a bucket, and not in its working
-// state. No failure of the search keeps the version from being restored.
-func (b *Backend) exposedBy(ctx context.Context, rec catalog.Medium, version uint64) (lines []string) {
-	if !settings.IsPublic(rec) || !s3.AllowsPublicObjects(settings.BucketRules.Of(rec)) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, exposedLimit)
-	defer cancel()
-	err := b.withFiles(ctx, rec, strconv.FormatUint(version, 10), func(then *fs.Client) error {
-		return b.withFiles(ctx, rec, "", func(now *fs.Client) error {
-			return s3.EachExposed(ctx, then, now, func(key string, _ uint64) error {
-				if len(lines) == maxAccessLines {
-					return fmt.Errorf("the list is full: %w", atoll.ErrTooLarge)
-				}
-				lines = append(lines, fmt.Sprintf("object %q is public again by its ACL", key))
-				return nil
-			})
-		})
-	})
-	if err != nil {
-		lines = append(lines, fmt.Sprintf("%s: %.300v", uncheckedObjects, err))
-	}
-	return lines
-}
-
-// summarizeExposed returns what the event of a restore says about the lines of exposedBy. It names no object.
-func summarizeExposed(lines []string) string {
-	n := len(lines)
-	switch {
-	case n == 0:
-		return ""
-	case strings.HasPrefix(lines[n-1], uncheckedObjects):
-		return fmt.Sprintf("; objects public again: %d or more", n-1)
-	}
-	return fmt.Sprint("; objects public again: ", n)
-}
-
-// withFiles calls use with a version of a file system, or its working state.
-func (b *Backend) withFiles(ctx context.Context, rec catalog.Medium, version string, use func(*fs.Client) error) error {
-	h, err := b.volumes.OpenEngine(ctx, rec, version)
-	if err != nil {
-		return err
-	}
-	defer h.Leave()
-	c := h.Engine.(*fs.FS).Attach(fs.ClientOptions{})
-	defer c.Close()
-	return use(c)
 }

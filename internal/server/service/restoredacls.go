@@ -94,3 +94,26 @@ func (b *Backend) blockUnknownACLs(ctx context.Context, rec catalog.Medium) (los
 	}
 	return []string{"the ACLs of its objects; " + allowPublicObjects}, retry.Sleep(ctx, atoll.S3RevokeWait)
 }
+
+// summarizeKeptPrivate returns what the event of a restore says about the lines of restoreWithACLs. It names no object.
+func summarizeKeptPrivate(lines []string) string {
+	switch n := len(lines); {
+	case n == 0:
+		return ""
+	case n > maxAccessLines:
+		return fmt.Sprint("; objects kept private: over ", maxAccessLines)
+	}
+	return fmt.Sprint("; objects kept private: ", len(lines))
+}
+
+// withFiles calls use with a version of a file system, or its working state.
+func (b *Backend) withFiles(ctx context.Context, rec catalog.Medium, version string, use func(*fs.Client) error) error {
+	h, err := b.volumes.OpenEngine(ctx, rec, version)
+	if err != nil {
+		return err
+	}
+	defer h.Leave()
+	c := h.Engine.(*fs.FS).Attach(fs.ClientOptions{})
+	defer c.Close()
+	return use(c)
+}

@@ -534,7 +534,11 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 		if err := b.checkVersionOpens(ctx, rec, v); err != nil {
 			return err
 		}
-		out.Exposed = b.exposedBy(ctx, rec, v.Number)
+		if public, err := b.hasPublicACLs(ctx, rec, v); err != nil {
+			return err
+		} else if public {
+			return b.restoreWithACLs(ctx, rec, o, v, r.Backup, out)
+		}
 		return b.whileUnused(ctx, rec, o, func() error {
 			if opts := undoVersion(rec, v, r.Backup); opts != nil {
 				saved, err := o.Backup(ctx, *opts)

@@ -200,7 +200,7 @@ func (a *App) Work(ctx context.Context, fn func(ctx context.Context, c *api.Clie
 	defer done()
 	err = fn(ctx, c)
 	switch {
-	case api.Hint(err) != "":
+	case api.Hint(err) != "", errors.Is(err, os.ErrPermission): // No login opens a file of this machine.
 	case errors.Is(err, atoll.ErrUnreachable):
 		err = api.WithHint(err, `is the server running? Try "atoll doctor"`)
 	case errors.Is(err, atoll.ErrDenied) && c.Anonymous():

@@ -14,7 +14,7 @@ import (
 
 const allowPublicACLs = "<C><BlockPublicAcls>false</BlockPublicAcls></C>"
 
-// A restored path stays private, and the restore of a whole bucket names what it makes public.
+// No restore makes an object public that was private or absent just before.
 func (c *cluster) restoredACLs(t *testing.T, b client) {
 	ctx, anyone := t.Context(), b.as(client{})
 	b.want(200, "PUT", "?publicAccessBlock", allowPublicACLs)
@@ -33,8 +33,11 @@ func (c *cluster) restoredACLs(t *testing.T, b client) {
 	}
 	restored, err := c.root.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: b.bucket + "@v"})
 	noError(t, err)
-	wantEqual(t, "the list of exposed objects", strings.Join(restored.Exposed, "; "), `object "dir/withdrawn" is public again by its ACL`)
-	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state discarded); objects public again: 1", b.bucket, "root")
+	wantEqual(t, "the objects that stay private", strings.Join(restored.Exposed, "; "), `object "dir/withdrawn" stays private, although the version has it public`)
+	b.wantContent("dir/withdrawn", "old")
+	anyone.expect(403, anyone.request("GET", "dir/withdrawn", ""))
+	anyone.expect(200, anyone.request("GET", "dir/public", ""))
+	clienttest.WantEvent(t, c.primary, "restore file system to version v (previous state discarded); objects kept private: 1", b.bucket, "root")
 
 	b.want(204, "DELETE", "dir/public", "")
 	noError(t, files.At(c.root.Do, b.bucket+"@v").CopyTo(ctx, "dir", files.At(c.root.Do, b.bucket), "dir"))
