@@ -166,23 +166,7 @@ func boolean(field func(*Config) *bool) (func(*Config, string) error, func(*Conf
 
 // loginSwitch is boolean for a setting that requires a login or turns it off, and that may be empty.
 func loginSwitch(field func(*Config) *listen.Login) (func(*Config, string) error, func(*Config) string) {
-	return func(c *Config, v string) error {
-			required, err := strconv.ParseBool(v)
-			switch {
-			case v == "":
-				*field(c) = listen.LoginUnlessTrusted
-			case err != nil:
-				return fmt.Errorf("want true or false: %w", atoll.ErrInvalid)
-			case required:
-				*field(c) = listen.LoginAlways
-			default:
-				*field(c) = listen.LoginNever
-			}
-			return nil
-		},
-		func(c *Config) string {
-			return map[listen.Login]string{listen.LoginAlways: "true", listen.LoginNever: "false"}[*field(c)]
-		}
+	return func(c *Config, v string) error { return field(c).SetSwitch(v) }, func(c *Config) string { return field(c).Switch() }
 }
 
 func size(field func(*Config) *int64, parse func(string) (int64, error)) (func(*Config, string) error, func(*Config) string) {
@@ -500,7 +484,7 @@ func (c *Config) check() error {
 	if c.NBDAuth != "" && c.NBDAuth != "open" && c.NBDAuth != "users" {
 		return c.refuse("nbd-auth", "want open or users")
 	}
-	if p := listen.PolicyFor(loginChoice(c.NBDAuth), c.NBD); c.NBD != "none" && c.NBD != "" && p.TLS && !p.Login && (c.TLSCert == "" || c.TLSKey == "" || c.TLSCA == "") {
+	if p := listen.PolicyFor(listen.LoginOf(c.NBDAuth), c.NBD); c.NBD != "none" && c.NBD != "" && p.TLS && !p.Login && (c.TLSCert == "" || c.TLSKey == "" || c.TLSCA == "") {
 		return fmt.Errorf("setting nbd = %q is beyond loopback: --nbd-auth open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca to authenticate clients: %w", c.NBD, atoll.ErrDenied)
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
@@ -589,17 +573,6 @@ func DemoConfig(dir string, nodes int, listen, nbdAddr, s3Addr, limit string) (*
 			return c, c.check()
 		}
 	}
-}
-
-// loginChoice reads the settings nbd-auth, redis-auth and curve-auth.
-func loginChoice(setting string) listen.Login {
-	switch setting {
-	case "users", "strict":
-		return listen.LoginAlways
-	case "open", "trust":
-		return listen.LoginNever
-	}
-	return listen.LoginUnlessTrusted
 }
 
 // hiddenSecret is shown in the place of a secret.

@@ -24,7 +24,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 	c := s.cfg
 	s.nbd = nbdfront.New(nbdfront.Config{
 		Volumes: s.exports,
-		Addr:    s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.nbdClientAddr, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
+		Addr:    s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.nbdClientAddr, Login: listen.LoginOf(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
 	})
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
@@ -42,7 +42,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		s.s3,
 		mimeifront.New(mimeifront.Config{Origins: c.Origins}),
 		curvefront.New(curvefront.Config{
-			Policy: listen.PolicyFor(loginChoice(c.CurveAuth), c.Listen), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,
+			Policy: listen.PolicyFor(listen.LoginOf(c.CurveAuth), c.Listen), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,
 		}),
 	}
 }
@@ -78,10 +78,10 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 
 // openGateways lists the gateways at which the operator has turned logins off.
 func (s *Server) openGateways() (open []health.OpenGateway) {
-	if loginChoice(s.cfg.CurveAuth) == listen.LoginNever {
+	if listen.LoginOf(s.cfg.CurveAuth) == listen.LoginNever {
 		open = append(open, health.OpenGateway{Name: "Curve", Addr: s.cfg.Listen, Flag: "--curve-auth strict"})
 	}
-	if addr := s.nbd.Addr(); addr != "" && loginChoice(s.cfg.NBDAuth) == listen.LoginNever && s.cfg.TLSCA == "" {
+	if addr := s.nbd.Addr(); addr != "" && listen.LoginOf(s.cfg.NBDAuth) == listen.LoginNever && s.cfg.TLSCA == "" {
 		open = append(open, health.OpenGateway{Name: "NBD", Addr: addr, Flag: "--nbd-auth users"})
 	}
 	return open

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
@@ -12,9 +11,9 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
-	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/member"
 )
 
 // This file decides a server's host: the name of its failure domain, which placement, status and commands use.
@@ -56,7 +55,7 @@ func (s *Server) openHostSession(ctx context.Context, self catalog.Process) (*ca
 			return nil, err
 		}
 		// Of two servers that choose concurrently, the one whose session is later sees the other's.
-		if try == maxHostTries || !slices.ContainsFunc(s.otherServers(), func(p catalog.Process) bool { return hostsConflict(self, p) }) {
+		if try == maxHostTries || !slices.ContainsFunc(s.otherServers(), func(p catalog.Process) bool { return member.HostsConflict(self, p) }) {
 			s.rememberHost(hostRecord{self.Host, self.Machine}, last)
 			return sess, nil
 		}
@@ -67,14 +66,6 @@ func (s *Server) openHostSession(ctx context.Context, self catalog.Process) (*ca
 			return nil, fmt.Errorf("choose a host name: %w", err)
 		}
 	}
-}
-
-// hostsConflict reports whether two servers have one host on two machines, or two hosts on one.
-func hostsConflict(a, b catalog.Process) bool {
-	if a.Machine.Boot == "" || b.Machine.Boot == "" {
-		return false
-	}
-	return a.Host == b.Host && a.Machine.Boot != b.Machine.Boot || a.Host != b.Host && a.Machine == b.Machine
 }
 
 // chooseHost returns the host of a server on a machine, given the other running servers.
@@ -99,18 +90,9 @@ func chooseHost(others []catalog.Process, machine catalog.Machine, last hostReco
 	case len(siblings) > 0:
 		return slices.Min(siblings)
 	case taken:
-		return distinctHost(machine)
+		return member.DistinctHost(machine)
 	}
 	return name
-}
-
-// distinctHost returns a name that only the servers of one machine derive. It needs no quotes in a shell.
-func distinctHost(machine catalog.Machine) string {
-	name, sum := machine.Name, sha256.Sum256([]byte(machine.Boot))
-	if name == "" || pki.HostFault(name) != "" {
-		name = "host"
-	}
-	return fmt.Sprintf("%s-%x", name, sum[:3])
 }
 
 func (s *Server) otherServers() (others []catalog.Process) {

@@ -67,7 +67,7 @@ func (s *Server) allFence() bool {
 func (s *Server) serveHTTP(l *listen.Listener, h http.Handler) {
 	srv := &http.Server{
 		Handler: api.ContinueWithoutBody(h), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10, MaxHeaderValueCount: 64 << 10,
-		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: newHTTPLog(s.log),
+		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: listen.NewHTTPLog(s.log),
 	}
 	s.https = append(s.https, srv)
 	s.wg.Go(func() {

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strconv"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Login is an operator's choice of whether a gateway's clients must authenticate.
@@ -17,6 +20,38 @@ const (
 	LoginAlways
 	LoginNever
 )
+
+// LoginOf reads the settings nbd-auth, redis-auth and curve-auth.
+func LoginOf(setting string) Login {
+	switch setting {
+	case "users", "strict":
+		return LoginAlways
+	case "open", "trust":
+		return LoginNever
+	}
+	return LoginUnlessTrusted
+}
+
+// SetSwitch reads a setting that is true to require a login, false to turn it off, or empty.
+func (l *Login) SetSwitch(text string) error {
+	required, err := strconv.ParseBool(text)
+	switch {
+	case text == "":
+		*l = LoginUnlessTrusted
+	case err != nil:
+		return fmt.Errorf("want true or false: %w", atoll.ErrInvalid)
+	case required:
+		*l = LoginAlways
+	default:
+		*l = LoginNever
+	}
+	return nil
+}
+
+// Switch returns the text that SetSwitch reads.
+func (l *Login) Switch() string {
+	return map[Login]string{LoginAlways: "true", LoginNever: "false"}[*l]
+}
 
 // Policy is what clients must do before they are served.
 type Policy struct {

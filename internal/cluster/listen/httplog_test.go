@@ -1,4 +1,4 @@
-package server
+package listen
 
 import (
 	"log/slog"
@@ -19,7 +19,7 @@ func TestPanicOfHandlerIsLogged(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		lines := make(lineChannel, 8)
 		s := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
-		s.EnableHTTP2, s.Config.ErrorLog = http2, newHTTPLog(slog.New(slog.NewTextHandler(lines, nil)))
+		s.EnableHTTP2, s.Config.ErrorLog = http2, NewHTTPLog(slog.New(slog.NewTextHandler(lines, nil)))
 		s.StartTLS()
 		s.Config.ErrorLog.Print("http: TLS handshake error from a client")
 		if _, err := s.Client().Get(s.URL); err == nil {

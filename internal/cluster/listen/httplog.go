@@ -1,4 +1,4 @@
-package server
+package listen
 
 import (
 	"context"
@@ -11,7 +11,8 @@ import (
 // A handler's panic is a bug of ours, of which its client sees only a closed connection.
 type httpLog struct{ log *slog.Logger }
 
-func newHTTPLog(to *slog.Logger) *log.Logger { return log.New(httpLog{to}, "", 0) }
+// NewHTTPLog returns a logger for the field ErrorLog of an http.Server.
+func NewHTTPLog(to *slog.Logger) *log.Logger { return log.New(httpLog{to}, "", 0) }
 
 func (l httpLog) Write(p []byte) (int, error) {
 	level, text := slog.LevelDebug, strings.TrimSuffix(string(p), "\n")
