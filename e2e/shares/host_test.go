@@ -78,7 +78,7 @@ func newSite(t *testing.T, servers, others int) *site {
 	if os.Getuid() != 0 {
 		t.Skip("test hosts need root")
 	}
-	need(t, "/lib/systemd/systemd", "ganesha.nfsd", "nfs-ls", "smbd", "smbclient", "tgtd", "qemu-io", "keepalived")
+	need(t, "/lib/systemd/systemd", "ganesha.nfsd", "nfs-ls", "smbd", "smbclient", "tgtd", "nft", "qemu-io", "keepalived")
 	tiertest.Cluster(t)
 	s := &site{t: t, installed: t.TempDir()}
 	program := os.Getenv("ATOLL_BINARY")
