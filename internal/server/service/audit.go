@@ -97,7 +97,7 @@ func (b *Backend) changeEvents(ctx context.Context, c api.Call) []catalog.Event 
 		}
 		c.What = fmt.Sprint("finalize the upgrade at format level ", r.Level)
 	case *atollv1.ResumeDeletionRequest:
-		if !response[atollv1.ResumeDeletionResponse](c).GetPaused() {
+		if q.AccessOnly || !response[atollv1.ResumeDeletionResponse](c).GetPaused() { // The call itself notes that access is resumed.
 			return nil
 		}
 	case *atollv1.DrainHostRequest:
