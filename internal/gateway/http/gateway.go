@@ -161,13 +161,13 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 		w.Header().Set("Allow", allowedMethods)
 		return fmt.Errorf("method %s: %w", r.Method, atoll.ErrUnsupported)
 	}
-	if err := checkQuery(r); err != nil {
-		return err
-	}
 	if err := q.davRefusal(); err != nil {
 		return err
 	}
 	if q.crosses() {
+		if err := checkQuery(r); err != nil {
+			return err
+		}
 		return q.davStatus(q.serveAcross())
 	}
 	stay, err := g.b.VisitFiles(q.ctx, q.name, write)
@@ -177,6 +177,9 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 		return err
 	}
 	defer stay.Leave()
+	if err := checkQuery(r); err != nil { // A missing right is reported first.
+		return err
+	}
 	q.f, q.id = stay.FS, stay.ID
 	q.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
 	defer q.c.Close()
