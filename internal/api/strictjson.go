@@ -9,7 +9,7 @@ import (
 )
 
 // refuseUnknownFields makes calls refuse a JSON field that they do not know: a misspelled "dryRun" must not delete.
-// The binary encoding goes on skipping unknown fields, which newer servers and clients send during an upgrade.
+// Client speaks JSON too, except to MirrorService, so a newer server or client must leave out a new field unless it needs its effect.
 func refuseUnknownFields() connect.HandlerOption {
 	return connect.WithHandlerOptions(connect.WithCodec(strictJSON("json")), connect.WithCodec(strictJSON("json; charset=utf-8")))
 }
