@@ -151,6 +151,7 @@ func TestVerbs(t *testing.T) {
 		t.Run("superseded", func(t *testing.T) { checkSuperseded(shell{t}) })
 		t.Run("snapshot", func(t *testing.T) { checkSnapshot(shell{t}) })
 		t.Run("bucket rm", func(t *testing.T) { checkBucketRemoval(shell{t}) })
+		t.Run("sparsify", func(t *testing.T) { checkSparsify(shell{t}, srv.Socket()) })
 		return 0
 	})
 	if code != 0 {
