@@ -70,6 +70,8 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		"fs deleted photos --days 0":                   reachesServer,
 		"cp --recursive=false a photos:/":              "always copied recursively",
 		"snap purge disk1@monday --yes":                "without a version",
+		"status -o json --format plain":                "--format plain cannot be combined with --output json",
+		"status -o table --format plain":               reachesServer,
 		"mount --read-only":                            "--read-only needs the command's arguments",
 		"volume attach disk1 --foreground --mkfs ext4": "--foreground cannot be combined with --mkfs",
 		"volume import disk.img disk1 --force":         "--force needs --overwrite",

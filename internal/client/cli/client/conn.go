@@ -67,12 +67,15 @@ func (a *App) AddFlags(root *cobra.Command) {
 	a.timeoutFlag = f.Lookup("timeout")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		a.askForLosses(cmd)
-		switch a.format {
-		case "":
-		case "plain":
-			a.Output = "table"
-		default:
-			a.Output = a.format
+		format := a.format
+		if format == "plain" {
+			format = "table"
+		}
+		if format != "" && f.Changed("output") && format != a.Output {
+			return Usagef("--format %s cannot be combined with --output %s", a.format, a.Output)
+		}
+		if format != "" {
+			a.Output = format
 		}
 		switch a.Output {
 		case "table", "json", "jsonl":
