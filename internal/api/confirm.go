@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"connectrpc.com/connect"
@@ -117,23 +118,36 @@ func WithQuestion(ctx context.Context, ask func(*Loss) error) context.Context {
 	return context.WithValue(ctx, confirmationKey{}, confirmation{ask: ask})
 }
 
-// confirming makes a client's call as its context says.
+// withConfirmation makes a client's request as its context says. send must use the header.
+func withConfirmation[T any](ctx context.Context, header http.Header, send func() (T, error)) (answer T, err error) {
+	c, _ := ctx.Value(confirmationKey{}).(confirmation)
+	if !c.always {
+		first, err := send()
+		loss, refused := errors.AsType[*Loss](err)
+		if !refused || c.ask == nil {
+			return first, err
+		}
+		if err := c.ask(loss); err != nil {
+			return answer, err
+		}
+	}
+	header.Set(headerConfirm, "true")
+	return send()
+}
+
+// confirming is withConfirmation for every call.
 func confirming(call connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		c, _ := ctx.Value(confirmationKey{}).(confirmation)
-		if !c.always {
-			resp, err := call(ctx, req)
-			loss, refused := errors.AsType[*Loss](err)
-			if !refused || c.ask == nil {
-				return resp, err
-			}
-			if err := c.ask(loss); err != nil {
-				return nil, err
-			}
-		}
-		req.Header().Set(headerConfirm, "true")
-		return call(ctx, req)
+		return withConfirmation(ctx, req.Header(), func() (connect.AnyResponse, error) { return call(ctx, req) })
 	}
+}
+
+// RefuseUnconfirmed returns the loss of a plain HTTP request as an error, unless that is nil or confirmed.
+func RefuseUnconfirmed(r *http.Request, loss *Loss) error {
+	if loss == nil || r.Header.Get(headerConfirm) == "true" {
+		return nil
+	}
+	return WithHint(loss, hintConfirm)
 }
 
 // requireConfirmation returns the Loss of an authorized call that has no confirmation. A member has checked what it

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -29,6 +30,9 @@ type problem struct {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 		Hint    string `json:"hint,omitempty"`
+
+		Loss      string   `json:"loss,omitempty"`
+		LossItems []string `json:"lossItems,omitempty"`
 	} `json:"error"`
 }
 
@@ -36,6 +40,9 @@ type problem struct {
 func WriteError(w http.ResponseWriter, status int, err error) {
 	var p problem
 	p.Error.Code, p.Error.Message, p.Error.Hint = KindName(err), err.Error(), Hint(err)
+	if loss, ok := errors.AsType[*Loss](err); ok {
+		p.Error.Loss, p.Error.LossItems = loss.Summary, loss.Items
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(p) // the client may have gone
@@ -49,6 +56,9 @@ func readError(resp *http.Response) error {
 	}
 	var p problem
 	if json.Unmarshal(text, &p) == nil && p.Error.Code != "" {
+		if p.Error.Loss != "" {
+			return WithHint(&Loss{Summary: p.Error.Loss, Items: p.Error.LossItems}, p.Error.Hint)
+		}
 		return Told(p.Error.Code, p.Error.Message, p.Error.Hint)
 	}
 	switch {
@@ -79,6 +89,15 @@ func Told(kind, text, hint string) error {
 // the body, -1 if it is not known. Errors, also those that the server tells, are of
 // atoll's kinds. The caller closes the answer's body.
 func (c *Client) Do(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error) {
+	if method != http.MethodPatch || body != nil { // Only a change of settings has a Loss.
+		return c.do(ctx, method, address, h, body, size)
+	}
+	header := http.Header{}
+	maps.Copy(header, h)
+	return withConfirmation(ctx, header, func() (*http.Response, error) { return c.do(ctx, method, address, header, nil, size) })
+}
+
+func (c *Client) do(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(relayProgress(ctx), method, c.base+address, body)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %v: %w", method, address, err, atoll.ErrInvalid)

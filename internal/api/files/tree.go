@@ -220,7 +220,7 @@ func (t *Tree) SetQuota(ctx context.Context, p, user string, q Quota) error {
 // Trash tells for how long the file system keeps what is removed.
 func (t *Tree) Trash(ctx context.Context) (Trash, error) { return object[Trash](ctx, t, "", "trash") }
 
-// SetTrash sets for how many days that is; 0 keeps nothing.
+// SetTrash sets for how many days that is; 0 keeps nothing. It needs a confirmation if kept files would go sooner.
 func (t *Tree) SetTrash(ctx context.Context, days int) (Trash, error) {
 	return answered[Trash](ctx, t, http.MethodPatch, "", fmt.Sprintf("trash&days=%d", days))
 }

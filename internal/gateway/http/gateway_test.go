@@ -388,6 +388,18 @@ func TestTrashOverHTTP(t *testing.T) {
 	}
 	no(t, tree.Put(ctx, "a/b", strings.NewReader("text"), 4, files.Attrs{}))
 	no(t, tree.Remove(ctx, "a", true))
+	_, err := tree.SetTrash(ctx, 1)
+	if loss, ok := errors.AsType[*api.Loss](err); !ok || len(loss.Items) == 0 {
+		t.Errorf("a shorter time without a confirmation: %v", err)
+	}
+	if got, err := tree.Trash(ctx); err != nil || got.Days != 2 {
+		t.Errorf("after the refusal, kept for %+v, %v", got, err)
+	}
+	_, err = tree.SetTrash(api.WithQuestion(ctx, func(*api.Loss) error { return nil }), 1)
+	no(t, err)
+	if got, err := tree.Trash(ctx); err != nil || got.Days != 1 {
+		t.Errorf("after the confirmation, kept for %+v, %v", got, err)
+	}
 	back := 0
 	for e, err := range tree.List(ctx, ".trash", false) {
 		no(t, err)

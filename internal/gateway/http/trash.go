@@ -1,10 +1,13 @@
 package http
 
 import (
+	"fmt"
 	"strconv"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 const dayLong = 24 * time.Hour
@@ -28,7 +31,18 @@ func (q *request) setTrash() error {
 	if err != nil {
 		return invalid("days (want a number up to 32767, or 0 to keep nothing)", query.Get("days"))
 	}
-	if err := q.c.SetTrash(time.Duration(days) * dayLong); err != nil {
+	keep := time.Duration(days) * dayLong
+	if keep < q.c.Trash() {
+		hours, err := q.c.TrashHours()
+		if err != nil {
+			return q.about(fs.TrashDir, err)
+		}
+		summary := fmt.Sprintf("permanently delete sooner what %s:/%s keeps of %s", q.name, fs.TrashDir, api.Counted(len(hours), "hour", "hours"))
+		if err := api.RefuseUnconfirmed(q.r, api.NewLoss(summary, hours, len(hours))); err != nil {
+			return err
+		}
+	}
+	if err := q.c.SetTrash(keep); err != nil {
 		return q.about("", err)
 	}
 	q.note("keep deleted files of file system for %dd", days)

@@ -87,6 +87,28 @@ func (c *Client) SetTrash(keep time.Duration) error {
 	return f.index.sync()
 }
 
+// TrashHours returns the names of the directories in TrashDir that have something and will expire, oldest first.
+func (c *Client) TrashHours() (hours []string, err error) {
+	t := &c.f.trash
+	if t.dir.Load() == 0 {
+		return nil, nil
+	}
+	dirs := map[string]uint64{}
+	err = t.c.ReadDir(t.dir.Load(), 2, func(e *Entry) bool {
+		if _, err := time.Parse(trashHour, e.Name); err == nil {
+			dirs[e.Name] = e.Ino
+		}
+		return true
+	})
+	for _, name := range slices.Sorted(maps.Keys(dirs)) {
+		err = cmp.Or(failure(err), t.c.ReadDir(dirs[name], 2, func(*Entry) bool {
+			hours = append(hours, name)
+			return false
+		}))
+	}
+	return hours, failure(err)
+}
+
 // keeps tells whether what is removed from a directory is kept.
 func (f *FS) keeps(dir uint64) (bool, error) {
 	if f.trash.keep.Load() == 0 {
