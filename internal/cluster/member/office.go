@@ -608,6 +608,11 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 		return nil, fmt.Errorf("server %s: %w", target.Host, err)
 	}
 	s.note(ctx, catalog.Event{Kind: "controller", Text: "server is now a controller", Object: target.Host})
+	if s.cat.State().Certificates["server/"+target.Member].Retiring {
+		if err := s.cat.SetRetiring(ctx, target.Member, false, 0); err != nil {
+			return nil, err
+		}
+	}
 	if old != nil && old.Up {
 		return s.RemoveController(ctx, &atollv1.RemoveControllerRequest{Server: old.Id})
 	}
