@@ -12,9 +12,24 @@ import (
 // not have heard of their end. A cluster in use keeps serving its own users, unless the store is known to be of the past.
 func (r *clusterRestore) pauseAccess(ctx context.Context, c *offsite.Cluster, store catalog.Remote, inUse bool) error {
 	hasLogins := len(c.AccessKeys)+len(c.SignOnKeys) > 0 || slices.ContainsFunc(c.Users, func(u offsite.User) bool { return u.Hash != "" })
-	if !hasLogins || store.UsersFrom == c.ID || inUse && store.AsOf.IsZero() {
+	if !hasLogins || store.UsersFrom == c.ID {
 		return nil
+	}
+	if inUse && store.AsOf.IsZero() { // Media alone prove nothing: a Redis client creates one by reconnecting.
+		if has, err := r.hasOwnLogins(ctx); has || err != nil {
+			return err
+		}
 	}
 	r.note(`no password or key is accepted until root has reviewed them with "atoll cluster resume"`)
 	return r.b.cat.PauseAccess(ctx, c.Time)
+}
+
+// hasOwnLogins reports whether a pause would shut out anybody who can use this cluster now.
+func (r *clusterRestore) hasOwnLogins(ctx context.Context) (bool, error) {
+	users, err := r.b.cat.Users(ctx)
+	if err != nil {
+		return false, err
+	}
+	keys, err := r.b.cat.AccessKeys(ctx)
+	return len(keys) > 0 || slices.ContainsFunc(users, func(u catalog.User) bool { return u.Hash != "" || u.SignOn != nil }), err
 }

@@ -172,6 +172,8 @@ func testRestoredClusterServesItsClients(t *testing.T) {
 	wantEqual(t, "keys, settings and omissions", fmt.Sprint(out.Cluster.AccessKeys, out.Cluster.Settings, out.Cluster.Omitted), "1 [] 1")
 	reader.at(used.primary).want(403, "GET", "www/page", "")
 	used.restore(t, &atollv1.RestoreFromRemoteRequest{Live: true, Cluster: out.Cluster.Id})
+	reader.at(used.primary).want(403, "GET", "www/page", "") // A medium of its own does not spare it the review.
+	ok(used.root.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	reader.at(used.primary).wantContent("www/page", "public")
 
 	plain.Name = "vault"
