@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
@@ -144,6 +145,13 @@ func TestOtherLocalUsersMustLogIn(t *testing.T) {
 	}
 	if url := urlOf(root); !strings.HasSuffix(url, "/hers") {
 		t.Errorf("a trusted account gets %s", url)
+	}
+	hers, err := s.Control().GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "hers"})
+	clienttest.NoError(t, err)
+	atPublicAddress := api.WithPeer(t.Context(), api.Peer{Address: "192.0.2.1:40000", UID: api.UnknownUID})
+	clienttest.NoError(t, s.Env().Auth.BindKeys(atPublicAddress, api.Caller{Name: "alice"}, hers))
+	if len(hers.Urls) != 1 || other.nbd(hers.Urls[0]) != "opened" {
+		t.Errorf("after a login at the server's public address, alice gets %q", hers.Urls)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -51,11 +53,16 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 	return nil
 }
 
-// addLoopbackKeys gives plain keys to a caller on loopback whose account NBD does not trust, and takes away the
+// addLoopbackKeys gives plain keys to a caller whose account NBD on loopback may not trust, and takes away the
 // socket, which it cannot open. The primary cannot do that, because it does not see the caller's connection.
 func (l *Service) addLoopbackKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
-	lacksKey := func(address string) bool { return !isSocket(address) && !strings.Contains(address, "@@") }
-	if peer := api.PeerOf(ctx); !peer.Loopback || peer.Trusted || who.Member != "" || !slices.ContainsFunc(v.Urls, lacksKey) {
+	peer := api.PeerOf(ctx)
+	// A user of this machine can also have logged in at its public address, where the account is unknown.
+	untrusted := !peer.Trusted && (peer.Loopback || peer.Address != "" && !who.Root)
+	lacksKey := func(address string) bool {
+		return !isSocket(address) && !strings.Contains(address, "@@") && (peer.Loopback || onLoopback(address))
+	}
+	if !untrusted || who.Member != "" || !slices.ContainsFunc(v.Urls, lacksKey) {
 		return nil
 	}
 	id, err := atoll.ParseMediumID(v.Id)
@@ -72,6 +79,11 @@ func (l *Service) addLoopbackKeys(ctx context.Context, who api.Caller, v *atollv
 		}
 	}
 	return nil
+}
+
+func onLoopback(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 }
 
 // loadKeys reads the secret of keys when it is first needed. A server whose clients are all trusted never needs it.
