@@ -146,7 +146,7 @@ func TestOtherLocalUsersMustLogIn(t *testing.T) {
 	if url := urlOf(root); !strings.HasSuffix(url, "/hers") {
 		t.Errorf("a trusted account gets %s", url)
 	}
-	hers, err := s.Control().GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "hers"})
+	hers, err := clienttest.API(t, s).Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "hers"})
 	clienttest.NoError(t, err)
 	atPublicAddress := api.WithPeer(t.Context(), api.Peer{Address: "192.0.2.1:40000", UID: api.UnknownUID})
 	clienttest.NoError(t, s.Env().Auth.BindKeys(atPublicAddress, api.Caller{Name: "alice"}, hers))
