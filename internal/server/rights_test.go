@@ -210,6 +210,8 @@ func testRights(t *testing.T) {
 		{true, true, &atollv1.GetPermissionsRequest{Names: []string{"disk"}}},
 		{true, false, &atollv1.GetBucketRulesRequest{Name: "disk"}},
 		{true, false, &atollv1.SetBucketRulesRequest{Name: "disk"}},
+		{true, false, &atollv1.ListExpiringObjectsRequest{Name: "disk"}},
+		{false, false, &atollv1.FailWritersRequest{Name: "disk"}},
 		{true, false, &atollv1.ListClientsRequest{Name: "disk"}},
 		{true, false, &atollv1.ListKeysRequest{Name: "disk@1"}},
 		{true, false, &atollv1.GetKeyRequest{Name: "disk@1"}},

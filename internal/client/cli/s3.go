@@ -88,7 +88,7 @@ key's policy, the flags must limit the key to what that allows.`,
 	f.StringVar(&expires, "expires", "", "expire after this time, such as 12h or 90d (default: never)")
 	f.StringVar(&from, "from", "", "import the key from this file; - is standard input")
 	f.StringVar(&req.ImportId, "id", "", "the key to import, if the file has several")
-	f.BoolVar(&ignorePolicy, "ignore-policy", false, "import the key although it gains rights that its policy does not give")
+	f.BoolVar(&ignorePolicy, "ignore-policy", false, "import the key although it gains permissions that its policy does not give")
 	return cmd
 }
 

@@ -234,7 +234,7 @@ func TestLostHostsAreOneCause(t *testing.T) {
 		st := edited(servers(3), e, serverDies(3), defective(catalog.DefectIncomplete, 1, 2))
 		change(st, 3, func(n *catalog.Node) { n.State = catalog.NodeRemoved })
 		causes := Causes(st, Health(st).Problems, nil)
-		if len(causes) != 1 || strings.Contains(causes[0].Fix, "bring back") {
+		if len(causes) != 2 || strings.Contains(causes[0].Fix, "bring back") || causes[1].Code != "server-retired" { // That is a note.
 			t.Errorf("%s: %v", name, causes)
 		}
 	}
