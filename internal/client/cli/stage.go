@@ -123,7 +123,11 @@ func (d *stageDisk) Resize(ctx context.Context, size int64) error {
 		if err := d.disk.Flush(ctx); err != nil {
 			return err
 		}
-		_, err := d.C.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: d.export, SizeBytes: n, Shrink: true})
+		if err := d.close(); err != nil {
+			return err
+		}
+		// The writer was this command.
+		_, err := d.C.Volumes.ResizeVolume(api.Confirmed(ctx), &atollv1.ResizeVolumeRequest{Name: d.export, SizeBytes: n, Shrink: true})
 		if err != nil {
 			return err
 		}
