@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/periodic"
