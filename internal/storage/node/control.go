@@ -75,7 +75,8 @@ func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 	}
 	m.st.flags = exists | unclean | doubtful
 	m.st.epoch, m.st.length = epoch, 0
-	m.tail, m.idx, m.missing, m.footerBad = tail{}, index{}, false, false
+	m.tail, m.idx, m.ending = tail{}, index{}, segment.Whole
+	m.missing, m.damaged, m.footerBad = false, false, false
 	st := m.st
 	s.mu.Unlock()
 	n.track(s)
@@ -438,7 +439,7 @@ func (n *Node) setSealed(s *seg, foot *segment.Footer) {
 	m.st.flags &^= unclean | doubtful
 	m.st.length, m.st.epoch = foot.Length, max(m.st.epoch, foot.Epoch)
 	m.tail = tail{next: foot.Length, sum: foot.Sum, epoch: foot.Epoch, seq: foot.Seq}
-	m.idx, m.ending, m.damaged, m.footerBad = index{}, segment.Whole, false, false
+	m.idx, m.ending, m.footerBad = index{}, segment.Whole, false // A bad end is cut off, but bad blocks stay.
 	m.runs = nil
 	st := m.st
 	s.mu.Unlock()

@@ -34,12 +34,13 @@ func (n *Node) checkFooter(s *seg) error {
 	case err == nil:
 		m.tail = end
 	case lost:
-		m.missing, m.damaged = true, true
+		m.missing = true
 	case bad:
 		m.footerBad = true
 	}
 	failed := err != nil && !lost && !bad
 	m.unchecked, m.unreadable = failed, failed
+	n.listIfDamaged(s)
 	m.Unlock()
 
 	switch {

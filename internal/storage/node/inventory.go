@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/RaduBerinde/btreemap"
 
@@ -20,10 +21,13 @@ type inventory struct {
 	count    int // count includes the segments that are not loaded.
 	changes  uint64
 	cursor   atoll.SegmentID // Unloading continues after this segment.
+
+	// marked has a key for each *seg that needs repair, and for some that no longer do. It needs no lock.
+	marked *sync.Map
 }
 
 func newInventory() inventory {
-	return inventory{loaded: newTree[*seg](), unsealed: map[atoll.SegmentID]*seg{}}
+	return inventory{loaded: newTree[*seg](), unsealed: map[atoll.SegmentID]*seg{}, marked: new(sync.Map)}
 }
 
 // get returns nil for a segment that is not loaded.
@@ -133,7 +137,7 @@ func (s *seg) retire(recorded state) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := &s.mu
-	defective := m.missing || m.damaged || m.footerBad || m.unreadable || m.err != nil
+	defective := s.isDamaged() || m.footerBad || m.err != nil
 	busy := m.runs != nil || m.verified != nil
 	differs := m.st != recorded || m.tail.epoch > recorded.epoch
 	if m.st.flags&sealed == 0 || defective || busy || differs {

@@ -110,12 +110,17 @@ func (n *Node) loadSegment(st state, there bool) state {
 	m := &s.mu
 	m.st = st
 	defer n.track(s)
+	defer func() {
+		m.Lock()
+		defer m.Unlock()
+		n.listIfDamaged(s)
+	}()
 	n.mu.Lock()
 	n.mu.used += st.size.Bytes()
 	n.mu.Unlock()
 	if !there {
 		n.log.Error("segment file is missing; it will be repaired from other replicas", "seg", st.id)
-		m.missing, m.damaged = true, true
+		m.missing = true
 		return st
 	}
 	if st.flags&sealed != 0 {
@@ -132,7 +137,7 @@ func (n *Node) loadSegment(st state, there bool) state {
 	f, err := n.fs.Open(segmentPath(st.id))
 	if err != nil {
 		n.log.Error("segment cannot be opened", "seg", st.id, "err", err)
-		m.missing, m.damaged = true, true
+		m.missing = true
 		return st
 	}
 	defer f.Close()
@@ -167,7 +172,6 @@ func (n *Node) scan(s *seg, f host.File) {
 	}
 	m.idx = index{crcs: got.CRCs, batches: got.Batches}
 	if got.Ending != segment.Whole {
-		m.damaged = got.Ending == segment.Damaged
 		n.log.Warn("segment does not end cleanly", "seg", s.id, "ending", got.Ending.String(), "len", uint32(got.Length), "later", uint32(got.Later), "err", got.Err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -164,23 +165,14 @@ func (n *Node) corrupt(s *seg, x index, block atoll.BlockNo, dst []byte) error {
 			last = block + i + 1
 		}
 	}
-	s.noteDamage(x, true)
+	n.noteDamage(s, x, true)
 	n.metrics.sawCorrupt()
 	return fmt.Errorf("read segment %v on node %v: blocks %d to %d: %w", s.id, n.id.Node, first, last, atoll.ErrCorrupt)
 }
 
-// noteDamage records whether blocks that were compared with x were damaged, unless a repair has overtaken that finding.
-func (s *seg) noteDamage(x index, damaged bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !damaged || s.mu.repairs == x.repairs {
-		s.mu.damaged = damaged
-	}
-}
-
 // readRaw fills dst from the file. A disk that cannot read is a disk error.
 func (n *Node) readRaw(s *seg, block atoll.BlockNo, dst []byte) error {
-	h, err := n.handles.acquire(s.id)
+	h, err := n.fileOf(s)
 	if err == nil {
 		_, err = h.file.ReadAt(dst, block.Bytes())
 		n.handles.release(h)
@@ -191,6 +183,9 @@ func (n *Node) readRaw(s *seg, block atoll.BlockNo, dst []byte) error {
 	if errors.Is(err, atoll.ErrIO) {
 		n.readErrors.Add(1)
 		n.metrics.ioError()
+	}
+	if errors.Is(err, atoll.ErrIO) || errors.Is(err, io.EOF) {
+		n.noteUnreadable(s)
 	}
 	// For the caller this copy is bad, whatever the reason: another will do.
 	return fmt.Errorf("read segment %v on node %v at block %d: %w (%w)", s.id, n.id.Node, block, atoll.ErrCorrupt, err)
@@ -236,7 +231,7 @@ func (n *Node) sealedIndex(s *seg, st state, bad bool, repairs uint32) (*index, 
 // is read through instead, and if that gives everything back the footer is
 // written anew.
 func (n *Node) loadIndex(s *seg, st state, bad bool, repairs uint32) (*index, error) {
-	h, err := n.handles.acquire(s.id)
+	h, err := n.fileOf(s)
 	if err != nil {
 		return nil, fmt.Errorf("read footer of segment %v: %w", s.id, err)
 	}
@@ -284,6 +279,7 @@ func (n *Node) rebuildIndex(s *seg, f host.File, st state, repairs uint32) (*ind
 		s.mu.unchecked, s.mu.unreadable = false, false
 	}
 	s.mu.damaged = s.mu.damaged || len(lost) > 0
+	n.listIfDamaged(s)
 	s.mu.tail.sum, s.mu.tail.seq, s.mu.tail.epoch = foot.Sum, foot.Seq, foot.Epoch
 	s.mu.Unlock()
 	if len(lost) > 0 || st.flags&punched != 0 {
@@ -428,7 +424,7 @@ func (s *seg) info() wire.SegmentInfo {
 	m := &s.mu
 	in := wire.SegmentInfo{
 		Seg: s.id, Length: m.tail.next, Size: m.st.size, Sealed: m.st.flags&sealed != 0,
-		Damaged: m.damaged || m.missing || m.unreadable, Epoch: max(m.st.epoch, m.tail.epoch),
+		Damaged: s.isDamaged(), Epoch: max(m.st.epoch, m.tail.epoch),
 	}
 	if in.Sealed {
 		in.Length = m.st.length

@@ -55,7 +55,7 @@ func (n *Node) Verify(ctx context.Context, id atoll.SegmentID) (wire.VerifyResul
 		}
 		b += atoll.BlockNo(len(p) / atoll.BlockSize)
 	}
-	s.noteDamage(x, len(res.Damaged) > 0)
+	n.noteDamage(s, x, len(res.Damaged) > 0)
 	return res, nil
 }
 
