@@ -99,7 +99,8 @@ func holdersOf(st *catalog.State, replicas []stream.Copy, dropped []atoll.Segmen
 	}
 	for seg, ids := range holders {
 		if !slices.Contains(dropped, seg) || st.CopysetOf(seg).ID == 0 {
-			out = append(out, controller.FoundSegment{ID: seg, Holders: ids})
+			_, closed := sealed[seg]
+			out = append(out, controller.FoundSegment{ID: seg, Holders: ids, Open: !closed})
 		}
 	}
 	return out

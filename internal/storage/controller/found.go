@@ -13,6 +13,7 @@ import (
 type FoundSegment struct {
 	ID      atoll.SegmentID
 	Holders []atoll.NodeID
+	Open    bool // No replica is sealed.
 	// Code and Places are set for a coded segment whose shards were looked at. Places has the position in the
 	// copyset that each holder's shard belongs to.
 	Code   catalog.Code
@@ -124,7 +125,7 @@ func guessMembers(st *catalog.State, segs []FoundSegment, listed func(atoll.Node
 func divide(st *catalog.State, set catalog.Copyset, segs []FoundSegment, listed func(atoll.NodeID) bool) FoundSet {
 	out, missed := FoundSet{Copyset: set}, false
 	out.Nodes = foundMembers(set.Nodes, segs, listed)
-	replaceRemoved(st, out.Nodes, segs)
+	replaceRemoved(st, out.Copyset, segs)
 	for _, s := range segs {
 		if s.misses(out.Nodes, set.Nodes, listed) {
 			missed, out.Divided = true, out.Divided || len(s.Holders) >= min(len(set.Nodes), 2)
@@ -168,22 +169,24 @@ func foundMembers(before []atoll.NodeID, segs []FoundSegment, listed func(atoll.
 	return members
 }
 
-// replaceRemoved gives the place of a removed member to a node that holds a segment which no member does. Repair
-// replaces other removed members, but would have no source for that segment.
-func replaceRemoved(st *catalog.State, members []atoll.NodeID, segs []FoundSegment) {
+// replaceRemoved gives the places of removed members to the nodes that repair would not find. Those hold a segment
+// which no member does, or an open one: its length needs the answers of several replicas before it can be copied.
+func replaceRemoved(st *catalog.State, set catalog.Copyset, segs []FoundSegment) {
 	removed := func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved }
-	isMember := func(id atoll.NodeID) bool { return slices.Contains(members, id) }
+	isMember := func(id atoll.NodeID) bool { return slices.Contains(set.Nodes, id) }
 	count := map[atoll.NodeID]int{}
 	for _, s := range segs {
-		if len(s.Places) > 0 || slices.ContainsFunc(s.Holders, isMember) {
-			continue
-		}
+		needed := s.Open && set.Data == 0 || !slices.ContainsFunc(s.Holders, isMember)
 		for _, id := range s.Holders {
-			count[id]++
+			if needed && len(s.Places) == 0 && !isMember(id) {
+				count[id]++
+			}
 		}
 	}
-	if place := slices.IndexFunc(members, removed); place >= 0 && len(count) > 0 {
-		members[place] = mostFirst(count)[0]
+	for _, id := range mostFirst(count) {
+		if place := slices.IndexFunc(set.Nodes, removed); place >= 0 {
+			set.Nodes[place] = id
+		}
 	}
 }
 

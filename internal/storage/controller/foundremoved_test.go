@@ -32,6 +32,22 @@ func TestRestoreFindsSuccessorsOfRemovedMember(t *testing.T) {
 	}
 }
 
+// Two members were replaced after the backup. The third has crashed, so it cannot vouch alone for an open segment.
+func TestRestoreFindsTheReplicasOfAnOpenSegment(t *testing.T) {
+	st := &catalog.State{
+		Nodes:    map[atoll.NodeID]catalog.Node{1: {ID: 1, State: catalog.NodeRemoved}, 2: {ID: 2, State: catalog.NodeRemoved}, 3: {ID: 3}, 4: {ID: 4}, 5: {ID: 5}},
+		Copysets: map[atoll.CopysetID]catalog.Copyset{1: {ID: 1, Nodes: []atoll.NodeID{1, 2, 3}, Version: 1}},
+	}
+	segs := []FoundSegment{
+		{ID: atoll.SegmentID{Medium: 7, Ordinal: 1, Copyset: 1}, Holders: []atoll.NodeID{3, 4, 5}},
+		{ID: atoll.SegmentID{Medium: 7, Ordinal: 2, Copyset: 1}, Holders: []atoll.NodeID{3, 4, 5}, Open: true},
+	}
+	sets := FoundSets(st, nil, segs, func(id atoll.NodeID) bool { return id >= 3 })
+	if len(sets) != 1 || sets[0].Halves != nil || !slices.Equal(sets[0].Nodes, []atoll.NodeID{4, 5, 3}) {
+		t.Fatalf("the sets are %+v, want one on nodes 4, 5 and 3", sets)
+	}
+}
+
 // Node 4 went back to a time when it had the position of node 1, and node 3 has evicted its shard since the backup.
 func TestShardOfAnotherPositionMakesNoMember(t *testing.T) {
 	st := &catalog.State{
