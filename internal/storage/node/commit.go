@@ -26,7 +26,7 @@ type item struct {
 	run     *part // of its segment, in this round
 	verdict verdict
 	err     error
-	barrier chan struct{} // closed when all before it is done
+	barrier chan struct{} // closed when all before it of its segment is done
 }
 
 func (it *item) alone() bool { return it.a != nil && it.a.Alone }
@@ -37,6 +37,8 @@ type haul struct {
 	items []item
 	runs  []*part // one for each segment
 	bytes int64   // written
+
+	loose []*looseWrite // The first haul of a round lends this to flush.
 }
 
 // queue holds what a node has for the committer, bounded.
@@ -46,7 +48,8 @@ type queue struct {
 	mu   struct {
 		sync.Mutex
 		items  []item
-		closed error // why nothing more is taken
+		closed error         // why nothing more is taken
+		chosen map[*seg]bool // It is empty outside take.
 	}
 }
 
@@ -81,13 +84,34 @@ func (q *queue) empty() bool {
 	return len(q.mu.items) == 0
 }
 
-// swap takes all items and leaves the empty slice spare in their place.
-func (q *queue) swap(spare []item) []item {
+// take takes the items of the segments that have waited longest, within a width, and reports whether it has left any.
+// It uses the slice spare.
+func (q *queue) take(spare []item, width int) (items []item, left bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items := q.mu.items
-	q.mu.items = spare[:0]
-	return items
+	all := q.mu.items
+	if len(all) <= width {
+		q.mu.items = spare[:0]
+		return all, false
+	}
+	if q.mu.chosen == nil {
+		q.mu.chosen = map[*seg]bool{}
+	}
+	chosen, room := q.mu.chosen, width*widthBytes
+	defer clear(chosen)
+	items, q.mu.items = spare[:0], all[:0]
+	for _, it := range all {
+		if room <= 0 || len(chosen) == width && !chosen[it.seg] {
+			q.mu.items = append(q.mu.items, it)
+			continue
+		}
+		chosen[it.seg], items = true, append(items, it)
+		if it.vec != nil {
+			room -= it.vec.Size()
+		}
+	}
+	clear(all[len(q.mu.items):])
+	return items, len(q.mu.items) > 0
 }
 
 func (q *queue) close(why error) {
@@ -109,7 +133,9 @@ func (n *Node) append(a *wire.Append) {
 	it, err := n.verify(a)
 	if err == nil {
 		it.vec = a.Vec.Retain()
+		it.seg.appending.Add(1)
 		if err = n.queue.push(it); err != nil {
+			it.seg.appending.Add(-1)
 			it.vec.Release()
 		}
 	}
@@ -178,11 +204,14 @@ func checkPayload(v [][]byte, h segment.Header) (bad int, ok bool) {
 	return i, i == h.Blocks()
 }
 
-// barrier returns when every append queued so far has been committed or
-// refused.
-func (n *Node) barrier() error {
+// barrier returns when every append to s queued so far has been committed or
+// refused. The appends of other segments may stay queued.
+func (n *Node) barrier(s *seg) error {
+	if s.appending.Load() == 0 {
+		return n.stopped()
+	}
 	done := make(chan struct{})
-	if err := n.queue.push(item{barrier: done}); err != nil {
+	if err := n.queue.push(item{seg: s, barrier: done}); err != nil {
 		return err
 	}
 	<-done
@@ -365,6 +394,7 @@ func (h *haul) finish(start, now time.Time, why error) {
 			err = it.run.err
 		}
 		it.vec.Release()
+		it.seg.appending.Add(-1)
 		it.a.Queued, it.a.Commit = start.Sub(it.at), took
 		if err == nil {
 			n.recent.add(it.a.Queued + took)

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"errors"
+	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -14,7 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
-// Committer makes the appends of nodes durable, in rounds: it takes all that is
+// Committer makes the appends of nodes durable, in rounds: it takes what is
 // queued on any of them, writes it, flushes the disk once, and hands the
 // outcomes back in one pass. Nodes on one file system share a Committer, so that
 // three copies on one disk cost one wake-up and one flush, not three; nodes on
@@ -39,6 +40,7 @@ type Committer struct {
 	ops     []host.WriteOp
 	many    host.Together
 	flushes flushTimes
+	width   width
 	landing sync.WaitGroup // of the round that is flushed in the background
 	crew    []*Node        // of that round
 
@@ -55,9 +57,6 @@ const parallelBytes = 128 << 10
 
 // muchBytes is from where a round is flushed while the next is written.
 const muchBytes = 1 << 20
-
-// maxSyncs is how many goroutines sync the files of a round at once. Each takes a thread.
-const maxSyncs = 64
 
 // join adds a node and starts the goroutine for the first one.
 func (c *Committer) join(n *Node) (wake, turn chan struct{}) {
@@ -149,7 +148,7 @@ func (c *Committer) round(nodes ...*Node) bool {
 	start := time.Now()
 	c.busy = c.busy[:0]
 	for _, n := range nodes {
-		if n.take(start) {
+		if n.take(start, &c.width) {
 			c.busy = append(c.busy, n.haul())
 		}
 	}
@@ -162,6 +161,7 @@ func (c *Committer) round(nodes ...*Node) bool {
 // data it does the second half in the background if it may.
 func (c *Committer) commit(start time.Time, may bool) {
 	much := c.write(may)
+	c.width.learn(time.Since(start))
 	c.landing.Wait() // rounds end in their order
 	if much {
 		c.launch(start)
@@ -260,6 +260,7 @@ func (n *Node) takeOne(a *wire.Append) {
 		return
 	}
 	it.vec = a.Vec.Retain()
+	it.seg.appending.Add(1)
 	it.verdict, it.err = n.admit(&it)
 	h.items = append(h.items, it)
 }
@@ -332,77 +333,44 @@ func (c *Committer) writeBeside() {
 	wg.Wait()
 }
 
-// flush makes durable what was written without a flush of its own: what one
-// flush serves by one, all else by a sync of its file. That a run is shared is only
-// an expectation until its file has confirmed it here, after the write.
+// flush makes durable what was written without a flush of its own.
 // It reports whether there was anything to sync.
 func flush(list []*haul) bool {
-	var last *part
-	alone := false
-	each := func(fn func(*part)) {
-		for _, h := range list {
-			for _, r := range h.runs {
-				if r.loose && len(r.vec) > 0 && r.err == nil {
-					fn(r)
-				}
+	if len(list) == 0 {
+		return false
+	}
+	loose := list[0].loose[:0]
+	for _, h := range list {
+		for _, r := range h.runs {
+			if r.loose && len(r.vec) > 0 && r.err == nil {
+				r.file, r.off, r.bytes = r.seg.handle.file, r.base.Bytes(), (r.end() - r.base).Bytes()
+				loose = append(loose, &r.looseWrite)
 			}
 		}
 	}
-	each(func(r *part) {
-		r.shared = r.shared && r.seg.handle.file.InPlace(r.base.Bytes(), (r.end()-r.base).Bytes())
-		if r.shared {
-			last = r
-		} else {
-			alone = true
-		}
-	})
-	if alone {
-		flushAlone(each)
-	}
-	if last == nil {
-		return alone
-	}
-	if err := last.seg.handle.file.Sync(); err != nil {
-		each(func(r *part) {
-			if r.shared {
-				r.err = err
-			}
-		})
-	}
-	return true
+	flushWrites(loose)
+	clear(loose)
+	list[0].loose = loose
+	return len(loose) > 0
 }
 
-// flushAlone syncs the files of those runs that no other's flush serves, side by
-// side: one commit of the file system's journal may serve them all.
-func flushAlone(each func(fn func(*part))) {
-	var wg sync.WaitGroup
-	var own *part // This goroutine syncs it.
-	started := 0
-	each(func(r *part) {
-		switch {
-		case r.shared:
-		case own == nil:
-			own = r
-		default:
-			wg.Go(func() { r.err = r.seg.handle.file.Sync() })
-			if started++; started%maxSyncs == 0 {
-				wg.Wait()
-			}
-		}
-	})
-	own.err = own.seg.handle.file.Sync()
-	wg.Wait()
-}
-
-// take takes what is queued and judges it. It reports whether there is
+// take takes a round's share of the queue and judges it. It reports whether there is
 // something to commit. A paused node keeps its queue, a stopped one refuses it.
-func (n *Node) take(start time.Time) bool {
+func (n *Node) take(start time.Time, w *width) bool {
 	why := n.stopped()
 	if why == nil && n.pausedUntil() != nil {
 		return false
 	}
 	h := n.haul()
-	h.items, h.runs = n.queue.swap(h.items), h.runs[:0]
+	limit, left := w.limit(), false
+	if why != nil {
+		limit = math.MaxInt
+	}
+	h.runs = h.runs[:0]
+	if h.items, left = n.queue.take(h.items, limit); left {
+		w.reached = true
+		n.queue.poke()
+	}
 	if len(h.items) == 0 {
 		return false
 	}

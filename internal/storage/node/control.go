@@ -34,7 +34,7 @@ func (n *Node) Create(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 	if s, err := n.lookup(id); err == nil {
 		return n.createAgain(s, epoch)
 	}
-	if err := n.create(state{id: id, flags: exists, size: blocks, epoch: epoch}, class); err != nil {
+	if err := n.create(ctx, state{id: id, flags: exists, size: blocks, epoch: epoch}, class); err != nil {
 		return fmt.Errorf("create segment %v: %w", id, err)
 	}
 	return nil
@@ -63,7 +63,7 @@ func (n *Node) createAgain(s *seg, epoch atoll.Epoch) error {
 // createMissing makes the file of a segment anew that was lost, to be filled
 // from other copies. Until it is sealed its grade stays Unknown.
 func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
-	f, err := n.createFile(s.id, "")
+	f, err := n.createFile(s.id)
 	if err != nil {
 		return fmt.Errorf("recreate segment %v: %w", s.id, err)
 	}
@@ -83,62 +83,6 @@ func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 	n.indexes.forget(s.id)
 	n.log.Info("lost segment recreated", "seg", s.id)
 	return n.putState(st)
-}
-
-// create makes the file and then the state (S3). The file stays if the state
-// cannot be written: the next open finds it. class has the bits that let it
-// go beyond the high-water mark.
-func (n *Node) create(st state, class atoll.BlockNo) error {
-	n.ballast.creating.Add(st.size.Bytes())
-	defer n.ballast.creating.Add(-st.size.Bytes())
-	slot, err := n.reserve(st.size, class)
-	if err != nil {
-		return err
-	}
-	f, err := n.createFile(st.id, slot)
-	if err != nil {
-		n.unreserve(st.size)
-		if errors.Is(err, atoll.ErrNoSpace) {
-			n.noteNoFile()
-		} else {
-			n.diskError()
-		}
-		return err
-	}
-	if slot != "" {
-		st.flags |= prewritten
-	}
-	n.handles.release(n.handles.add(st.id, f))
-	if err := n.putState(st); err != nil {
-		n.unreserve(st.size)
-		return err
-	}
-	s := &seg{id: st.id}
-	s.mu.st = st
-	n.insert(s)
-	return nil
-}
-
-func (n *Node) createFile(id atoll.SegmentID, slot string) (host.File, error) {
-	if slot == "" {
-		f, err := n.fs.Create(segmentPath(id))
-		if errors.Is(err, atoll.ErrExist) { // left by a Create that failed
-			f, err = n.fs.Open(segmentPath(id))
-		}
-		if err == nil {
-			if err = n.fs.SyncDir(segmentsDir); err != nil {
-				f.Close()
-			}
-		}
-		return f, err
-	}
-	if err := n.fs.Rename(slot, segmentPath(id)); err != nil {
-		return nil, err
-	}
-	if err := errors.Join(n.fs.SyncDir(segmentsDir), n.fs.SyncDir(slotsDir)); err != nil {
-		return nil, err
-	}
-	return n.fs.Open(segmentPath(id))
 }
 
 // insert puts a segment into the map.
@@ -166,10 +110,17 @@ func (n *Node) Fence(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch)
 	return n.graded(id, s.answer()), nil
 }
 
-// fence raises the fence, lets what was queued before pass or fail, and makes
-// the fence durable (S2). On nil the tail does not move any more but for the
-// owner of epoch.
+// fence raises the fence and makes it durable (S2).
 func (n *Node) fence(s *seg, epoch atoll.Epoch) error {
+	if err := n.stopAppends(s, epoch); err != nil {
+		return err
+	}
+	return n.putState(s.noteLength())
+}
+
+// stopAppends raises the fence in memory, and lets what was queued before pass or
+// fail. On nil the tail does not move any more but for the owner of epoch.
+func (n *Node) stopAppends(s *seg, epoch atoll.Epoch) error {
 	s.mu.Lock()
 	old := max(s.mu.st.epoch, s.mu.tail.epoch)
 	if epoch < old {
@@ -178,10 +129,7 @@ func (n *Node) fence(s *seg, epoch atoll.Epoch) error {
 	}
 	s.mu.st.epoch = epoch
 	s.mu.Unlock()
-	if err := n.barrier(); err != nil {
-		return err
-	}
-	return n.putState(s.noteLength())
+	return n.barrier(s)
 }
 
 // noteLength returns the state with the durable length of an unsealed segment:
@@ -195,12 +143,12 @@ func (s *seg) noteLength() state {
 	return s.mu.st
 }
 
-// putState makes a state durable.
-func (n *Node) putState(st state) error {
-	err := n.states.put(st, true)
+// putState makes states durable.
+func (n *Node) putState(list ...state) error {
+	err := n.states.commit(list...)
 	// The states file is rewritten now and then, and no segment is deleted without it.
 	if errors.Is(err, atoll.ErrNoSpace) && (n.ballast.release(n.states.bytes()+ballastSlack) || n.slots.drop()) {
-		err = n.states.put(st, true)
+		err = n.states.commit(list...)
 	}
 	if err != nil {
 		n.diskFailed(err)
@@ -338,14 +286,14 @@ func (n *Node) Seal(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch, 
 	}
 	s.setSealing(true)
 	defer s.setSealing(false)
-	if err := n.barrier(); err != nil {
+	if err := n.barrier(s); err != nil {
 		return fmt.Errorf("seal segment %v: %w", id, err)
 	}
 	foot, err := s.footerAt(length)
 	if err != nil {
 		return err
 	}
-	if err := n.writeFooter(s, foot); err != nil {
+	if err := n.writeFooter(ctx, s, foot); err != nil {
 		return fmt.Errorf("seal segment %v: %w", id, err)
 	}
 	n.setSealed(s, foot)
@@ -376,26 +324,6 @@ func (s *seg) footerAt(length atoll.BlockNo) (*segment.Footer, error) {
 	}
 	f.Sum, f.Epoch, f.Seq = m.tail.sum, m.tail.epoch, m.tail.seq
 	return f, nil
-}
-
-// writeFooter writes a footer durably. When the segment is cut, the fields that
-// come from the last batch are read from its header.
-func (n *Node) writeFooter(s *seg, foot *segment.Footer) error {
-	h, err := n.handles.acquire(s.id)
-	if err != nil {
-		return err
-	}
-	defer n.handles.release(h)
-	if err := n.cutFooter(s, h.file, foot); err != nil {
-		return err
-	}
-	buf := host.Alloc(int(foot.Blocks().Bytes()))
-	defer buf.Release()
-	foot.Encode(buf.Bytes())
-	if err := h.file.WriteVec([][]byte{buf.Bytes()}, foot.Length.Bytes(), true); err != nil {
-		return n.writeFailed(s, err)
-	}
-	return nil
 }
 
 // cutFooter sets a footer's Sum, Epoch and Seq from its last batch if that is
@@ -462,7 +390,7 @@ func (n *Node) Delete(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 	}
 	s, _ := n.lookup(id)
 	if s != nil {
-		if err := n.fence(s, epoch); err != nil {
+		if err := n.stopAppends(s, epoch); err != nil { // The tombstone makes the fence durable.
 			return fmt.Errorf("delete segment %v: %w", id, err)
 		}
 	}
@@ -482,7 +410,7 @@ func (n *Node) remove(ctx context.Context, s *seg) error {
 	s.mu.gone = true
 	st, missing := s.mu.st, s.mu.missing
 	s.mu.Unlock()
-	if err := n.barrier(); err != nil {
+	if err := n.barrier(s); err != nil {
 		return err
 	}
 	n.releaseRound(s)

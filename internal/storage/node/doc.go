@@ -14,12 +14,14 @@
 //	slots/ballast     zeros; space for deletions when others fill the disk (ballast.go)
 //
 // The life of an append: Append verifies the batch in the caller's goroutine
-// and queues it; the commit loop, one for the disk, takes all that is queued,
+// and queues it; the commit loop, one for the disk, takes what the disk writes in half a second (width.go),
 // judges each batch against its segment's tail (tail.go, pure), writes one run
 // for each segment, makes all durable, and then answers all in one pass. A large
 // round is made durable while the next is written, and answered before it. A sender
 // with nothing else to do may take the loop's turn and do so itself (Direct).
 // Zeros ahead of a growing file let its next runs share one flush (ahead.go).
+//
+// Creations, footers (group.go) and states are each committed in groups too. A repeated call writes nothing.
 //
 // Crash rules, cited by number in the code:
 //
@@ -51,6 +53,6 @@
 // are held for memory work only, and seg.mu is taken after Node.mu if both are.
 // So are the locks of the states and of the turns.
 // Operations that change a segment other than by appending take turns by its id
-// (turns), and wait for the commit loop with a barrier. Everything waits on
+// (turns), and wait for its queued appends with a barrier. Everything waits on
 // channels, so that a node lives in a testing/synctest bubble.
 package node

@@ -144,7 +144,7 @@ func (n *Node) loadSegment(st state, there bool) state {
 	if st.flags&unclean != 0 {
 		// A killed process leaves writes that can be read and are not on stable storage.
 		// The node is about to vouch for all that it reads (S1).
-		if err := f.Sync(); err != nil {
+		if err := n.syncOnce(st.id, f); err != nil {
 			n.log.Error("segment not synced; it will be repaired from other replicas", "seg", st.id, "err", err)
 			m.st.flags |= doubtful
 			m.err = fmt.Errorf("sync segment %v: %w (%w)", st.id, atoll.ErrIO, err)

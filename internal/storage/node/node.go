@@ -80,6 +80,11 @@ type Node struct {
 	turns   turns
 	queue   queue
 
+	creations *group[*creation]
+	footers   *group[*footerWrite]
+
+	syncedAtOpen map[atoll.SegmentID]error // It is nil once the segments are loaded.
+
 	refusal   refusal
 	shrinking shrinking
 	reserving chan struct{} // held while space is checked and taken
@@ -132,6 +137,7 @@ func Open(opts Options) (*Node, error) {
 	n.reserving = make(chan struct{}, 1)
 	n.shrinking.wake = make(chan struct{}, 1)
 	n.queue = queue{max: opts.QueueLen}
+	n.creations, n.footers = newGroup(n, n.createAll), newGroup(n, n.writeFooters)
 	n.calls.idle = make(chan struct{}, 1)
 	n.mu.segs = newInventory()
 	n.reverted.Store(opts.Reverted)
@@ -213,7 +219,10 @@ func (n *Node) open() (err error) {
 	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
-	if err := n.load(&loaded); err != nil {
+	n.syncedAtOpen = n.syncUnclean(&loaded)
+	err = n.load(&loaded)
+	n.syncedAtOpen = nil
+	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
 	if n.ballast, err = openBallast(n); err != nil {
@@ -388,7 +397,8 @@ func (n *Node) begin(ctx context.Context) error {
 	return err
 }
 
-// control starts a call that changes segment id: it has the id's turn.
+// control starts a call that changes segment id: it has the id's turn. So a repeated call waits for
+// the one under way, and then finds its work done. A call whose context has ended does not start.
 func (n *Node) control(ctx context.Context, id atoll.SegmentID) error {
 	if id.Medium == 0 || id.Ordinal == 0 {
 		return fmt.Errorf("segment %v: %w", id, atoll.ErrInvalid)
@@ -401,6 +411,10 @@ func (n *Node) control(ctx context.Context, id atoll.SegmentID) error {
 	if err := n.turns.take(ctx, id); err != nil {
 		n.calls.end()
 		return err
+	}
+	if ctx.Err() != nil {
+		n.done(id)
+		return fmt.Errorf("wait for segment %v: %w", id, atoll.ErrTimeout)
 	}
 	if err := n.findFile(id); err != nil {
 		n.done(id)

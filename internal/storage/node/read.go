@@ -285,7 +285,7 @@ func (n *Node) rebuildIndex(s *seg, f host.File, st state, repairs uint32) (*ind
 	if len(lost) > 0 || st.flags&punched != 0 {
 		return x, nil
 	}
-	if err := n.writeFooter(s, &foot); err != nil {
+	if err := n.writeFooter(context.Background(), s, &foot); err != nil {
 		return x, nil // the data are whole; the footer can wait
 	}
 	s.mu.Lock()

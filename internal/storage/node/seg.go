@@ -18,6 +18,8 @@ type seg struct {
 	evicted bool         // evicted is set and read during the id's turn.
 	users   atomic.Int32 // users counts the calls that have acquired it.
 
+	appending atomic.Int32 // So many of its appends are queued or in a round.
+
 	predatesOpen atomic.Bool // The segment was on the disk when the node was opened.
 
 	mu struct {
@@ -56,12 +58,12 @@ type seg struct {
 
 // part is what a round appends to a segment: one write.
 type part struct {
+	looseWrite
 	seg        *seg
 	active     bool
 	tail       tail          // its end
 	base       atoll.BlockNo // its beginning
 	prewritten bool
-	shared     bool          // a flush of another file serves it too
 	loose      bool          // written without a flush of its own
 	timed      bool          // It gets a sync even if it is alone, so that flushTimes learns from it.
 	ahead      atoll.BlockNo // blocks of zeros to be written behind it
@@ -69,7 +71,6 @@ type part struct {
 	vec        [][]byte
 	crcs       []uint32
 	starts     []atoll.BlockNo
-	err        error
 }
 
 // sealedAt returns the sealed length and whether it is sealed.

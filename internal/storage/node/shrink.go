@@ -1,8 +1,10 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -81,31 +83,42 @@ func (n *Node) shrinkLoop() {
 
 // shrinkAll cuts the segments that were sealed short since it was last called.
 func (n *Node) shrinkAll() {
-	for _, id := range n.shrinking.take() {
+	ids := n.shrinking.take()
+	slices.SortFunc(ids, compareIDs)
+	for some := range slices.Chunk(slices.Compact(ids), maxGroup) {
 		if n.stopped() != nil {
 			return
 		}
-		if err := n.shrink(id); err != nil {
-			n.log.Warn("unused space of a short segment not freed", "seg", id, "err", err)
+		if err := n.shrink(some); err != nil {
+			n.log.Warn("unused space of short segments not freed", "err", err)
 		}
 	}
 }
 
-func (n *Node) shrink(id atoll.SegmentID) error {
-	ctx, cancel := context.WithTimeout(context.Background(), atoll.RequestTimeout)
-	defer cancel()
-	if err := n.control(ctx, id); err != nil {
-		return err
+// shrink cuts segments with one write of their states. It holds all of their turns, so it waits for none.
+func (n *Node) shrink(ids []atoll.SegmentID) (failed error) {
+	var list []*seg
+	for _, id := range ids {
+		if n.turns.taken(id) {
+			n.shrinking.add(id)
+			continue
+		}
+		if err := n.control(context.Background(), id); err != nil {
+			failed = cmp.Or(failed, err)
+			continue
+		}
+		defer n.done(id)
+		s, err := n.lookup(id)
+		if err != nil {
+			continue // deleted meanwhile
+		}
+		if err := n.checkFooter(s); err != nil {
+			failed = cmp.Or(failed, err)
+			continue
+		}
+		list = append(list, s)
 	}
-	defer n.done(id)
-	s, err := n.lookup(id)
-	if err != nil {
-		return nil // deleted meanwhile
-	}
-	if err := n.checkFooter(s); err != nil {
-		return err
-	}
-	return n.cut(s)
+	return cmp.Or(n.cut(list...), failed)
 }
 
 // shrinkIfTight cuts a segment that was just sealed without delay when the disk is
@@ -121,44 +134,56 @@ func (n *Node) shrinkIfTight(s *seg) {
 	}
 }
 
-// cut makes a sealed segment and its file as small as is worth it. The caller has its turn.
-func (n *Node) cut(s *seg) error {
-	if size, worth := s.shrunk(); worth {
-		s.mu.Lock()
-		freed := s.mu.st.size - size
-		s.mu.Unlock()
-		if err := n.setSize(s, size); err != nil {
-			return err
-		}
-		defer n.ballast.refill(freed.Bytes())
-	}
-	if _, sealed := s.sealedAt(); !sealed {
-		return nil
-	}
-	s.mu.Lock()
-	size := s.mu.st.size
-	s.mu.Unlock()
-	return n.cutFile(s.id, size)
-}
-
-// setSize makes a sealed segment smaller, durably.
-func (n *Node) setSize(s *seg, size atoll.BlockNo) error {
-	s.mu.Lock()
-	old := s.mu.st
-	s.mu.st.size = size
-	s.mu.st.flags &^= prewritten
-	st := s.mu.st
-	s.mu.Unlock()
-	if err := n.putState(st); err != nil {
-		s.mu.Lock()
-		s.mu.st = old // the file is not cut before the state is durable
-		s.mu.Unlock()
+// cut makes sealed segments and their files as small as is worth it. The caller has their turns.
+func (n *Node) cut(list ...*seg) error {
+	freed, err := n.setSizes(list)
+	if err != nil {
 		return err
 	}
-	n.track(s)
-	n.unreserve(old.size - size)
+	for _, s := range list {
+		s.mu.Lock()
+		st := s.mu.st
+		s.mu.Unlock()
+		if st.flags&sealed != 0 {
+			err = cmp.Or(err, n.cutFile(s.id, st.size))
+		}
+	}
+	if freed > 0 {
+		n.ballast.refill(freed)
+	}
+	return err
+}
+
+// setSizes makes sealed segments smaller where that is worth it, durably, and returns the bytes that this frees.
+func (n *Node) setSizes(list []*seg) (freed int64, err error) {
+	var segs []*seg
+	var states []state
+	for _, s := range list {
+		if size, worth := s.shrunk(); worth {
+			s.mu.Lock()
+			st := s.mu.st
+			s.mu.Unlock()
+			freed += (st.size - size).Bytes()
+			st.size, st.flags = size, st.flags&^prewritten
+			segs, states = append(segs, s), append(states, st)
+		}
+	}
+	if len(segs) == 0 {
+		return 0, nil
+	}
+	if err := n.putState(states...); err != nil {
+		return 0, err
+	}
+	for i, s := range segs {
+		s.mu.Lock()
+		s.mu.st.size = states[i].size
+		s.mu.st.flags &^= prewritten
+		s.mu.Unlock()
+		n.track(s)
+	}
+	n.unreserveBytes(freed)
 	n.full.Store(false)
-	return nil
+	return freed, nil
 }
 
 // cutFile cuts a segment's file to its size if it is longer.

@@ -236,9 +236,10 @@ type stateLog struct {
 
 	mu struct {
 		sync.Mutex
-		all     stateTable
-		pending []state
-		queued  uint64 // states ever queued
+		all       stateTable
+		pending   []state
+		queued    uint64                     // states ever queued
+		unflushed map[atoll.SegmentID]uint64 // It holds the number of an id's last state until that is durable.
 	}
 
 	// Of the holder of turn.
@@ -256,7 +257,7 @@ type stateLog struct {
 // clean stop is gone from the disk (S5).
 func newStateLog(fs host.FS, loaded loadedStates) (*stateLog, error) {
 	l := &stateLog{fs: fs, turn: make(chan struct{}, 1), gen: loaded.gen, doubt: loaded.doubt}
-	l.mu.all = newStateTable(loaded)
+	l.mu.all, l.mu.unflushed = newStateTable(loaded), map[atoll.SegmentID]uint64{}
 	l.listed.Store(loaded.listed)
 	if err := l.compact(); err != nil {
 		if l.file != nil {
@@ -285,25 +286,56 @@ func (l *stateLog) get(id atoll.SegmentID) (state, bool) {
 	return e.state(id), ok
 }
 
-// put records st. With durable set it is on stable storage on return, and so is
-// all that was recorded before; else it waits in memory for the next that is.
-// Many callers share one write.
+// put records st. With durable set it is on stable storage on return; else it
+// waits in memory for the next write.
 func (l *stateLog) put(st state, durable bool) error {
+	if durable {
+		return l.commit(st)
+	}
+	l.record(st)
+	return nil
+}
+
+// record queues the states that are news, and returns how many of all that were ever queued must be durable for them.
+func (l *stateLog) record(list ...state) (upto uint64) {
 	l.mu.Lock()
-	l.mu.all.put(st)
-	l.mu.pending = append(l.mu.pending, st)
-	l.mu.queued++
-	mine := l.mu.queued
-	l.mu.Unlock()
-	if !durable {
+	defer l.mu.Unlock()
+	for _, st := range list {
+		if e, known := l.mu.all.get(st.id); !known || e.state(st.id) != st {
+			l.mu.all.put(st)
+			l.mu.pending = append(l.mu.pending, st)
+			l.mu.queued++
+			l.mu.unflushed[st.id] = l.mu.queued
+		}
+		upto = max(upto, l.mu.unflushed[st.id])
+	}
+	return upto
+}
+
+// commit makes states durable. Many callers share one write, and a state that is durable already needs none.
+func (l *stateLog) commit(list ...state) error {
+	upto := l.record(list...)
+	if upto == 0 {
 		return nil
 	}
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
-	if l.durable >= mine {
+	if l.durable >= upto {
 		return nil
 	}
 	return l.flush(0)
+}
+
+// flushed notes how many states have become durable, of which list are the last. The caller holds the turn.
+func (l *stateLog) flushed(upto uint64, list []state) {
+	l.durable = upto
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, st := range list {
+		if l.mu.unflushed[st.id] <= upto {
+			delete(l.mu.unflushed, st.id)
+		}
+	}
 }
 
 // flush writes what is pending, durably. The caller holds the turn.
@@ -327,7 +359,8 @@ func (l *stateLog) flush(flags uint8) error {
 		return l.failed(fmt.Errorf("write states: %w", err), list)
 	}
 	l.next += blocks
-	l.durable, l.synced = upto, l.next
+	l.synced = l.next
+	l.flushed(upto, list)
 	return nil
 }
 
@@ -395,7 +428,7 @@ func (l *stateLog) compact() error {
 		l.gen, l.next, l.synced, l.limit = gen, next, synced, limit
 		return l.failed(err, pending)
 	}
-	l.durable = upto
+	l.flushed(upto, pending)
 	return nil
 }
 
