@@ -40,6 +40,8 @@ type Disk struct {
 		keep       bool
 		shared     bool // a Sync of one file empties the cache of the whole disk
 		zeros      *chunk
+
+		dirty map[*inode]bool // These files may have pending data. It is nil until the first shared flush.
 	}
 }
 
@@ -163,9 +165,23 @@ func (d *Disk) ShareFlush() {
 
 // flushAll makes durable what a flush of the disk's cache does.
 func (d *Disk) flushAll() {
-	for ino := range d.files() {
-		ino.flush()
+	if d.mu.dirty == nil {
+		d.mu.dirty = d.files()
 	}
+	for ino := range d.mu.dirty {
+		if ino.flush(); len(ino.pending) == 0 {
+			delete(d.mu.dirty, ino)
+		}
+	}
+}
+
+// NeedsJournal reports whether a sync of a file, after a write of n bytes at off, would have to commit a
+// file system's journal, because the file's size or its blocks have changed.
+func (d *Disk) NeedsJournal(name string, off, n int64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	ino := d.walk(name)
+	return ino != nil && (ino.grows() || n > 0 && ino.safe.newRoom(off, n) > 0)
 }
 
 // files lists every file that something points to.

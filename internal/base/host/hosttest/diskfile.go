@@ -225,6 +225,9 @@ func (f *diskFile) store(v [][]byte, off int64, durable bool) error {
 	}
 	ino.room, d.mu.used = ino.room+add, d.mu.used+add
 	ino.live.keep, ino.safe.keep = d.mu.keep, d.mu.keep
+	if d.mu.dirty != nil {
+		d.mu.dirty[ino] = true
+	}
 	end := off + n
 	if durable {
 		ino.trim(off, n)

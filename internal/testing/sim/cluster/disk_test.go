@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -32,9 +33,10 @@ type disk struct {
 	sharedFlush bool
 	files       *hosttest.Disk
 
-	busyUntil time.Time
-	headFile  string
-	headAt    int64
+	queue
+	flushes, commits groupCommit
+	headFile         string
+	headAt           int64
 
 	// These count the faults that are in force.
 	slow, unmounted, noInodes int
@@ -74,32 +76,57 @@ func (d *disk) load(files *hosttest.Disk) {
 	}
 }
 
-// serve takes the time of an operation. The kernel answers those on names from its caches.
+// trackBytes is how far a request may skip ahead without a seek.
+const trackBytes = 256 << 10
+
+// serve takes the time of an operation, as ext4 on one of the rig's disks would. The kernel answers those on names
+// from its caches.
 func (d *disk) serve(op host.Op, name string, off, n int64) {
-	cost := d.flush
+	if strings.HasSuffix(name, ".seg") {
+		d.machine.w.segments[name] = true
+	}
 	switch op {
 	case host.OpSync, host.OpSyncDir:
 		d.machine.synced.count()
-	case host.OpRead, host.OpWrite:
-		cost = time.Duration(n * int64(time.Second) / d.bytesPerSecond)
-		if name != d.headFile || off != d.headAt {
-			cost += d.seek
+		d.machine.cpu.work(0)
+		if op == host.OpSyncDir || d.files.NeedsJournal(name, off, n) {
+			d.commitJournal()
+		} else {
+			d.flushCache()
 		}
-		d.headFile, d.headAt = name, off+n
-	default:
-		return
+	case host.OpRead, host.OpWrite:
+		d.machine.cpu.work(0)
+		d.transfer(name, off, n)
 	}
+}
+
+func (d *disk) transfer(name string, off, n int64) {
+	cost := time.Duration(n * int64(time.Second) / d.bytesPerSecond)
+	if name != d.headFile || off < d.headAt || off > d.headAt+trackBytes {
+		cost += d.seek
+	}
+	d.headFile, d.headAt = name, off+n
+	d.request(cost)
+}
+
+// flushCache shares a flush with all who wait for one, as Linux's block layer does.
+func (d *disk) flushCache() { <-d.flushes.join(func() { d.request(d.flush) }) }
+
+// commitJournal flushes before and after the commit record. All who wait share the commit.
+func (d *disk) commitJournal() {
+	<-d.commits.join(func() {
+		d.headFile = ""
+		d.occupy(d.seek)
+		d.flushCache()
+		d.flushCache()
+	})
+}
+
+func (d *disk) request(cost time.Duration) {
 	if d.slow > 0 {
 		cost += 100 * time.Millisecond
 	}
 	d.occupy(cost)
-}
-
-// occupy waits for the disk's queue, and then holds it for some time.
-func (d *disk) occupy(cost time.Duration) {
-	wait := max(0, time.Until(d.busyUntil)) + cost
-	d.busyUntil = time.Now().Add(wait)
-	time.Sleep(wait)
 }
 
 // nodeID returns the node on the disk.

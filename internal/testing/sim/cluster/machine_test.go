@@ -36,6 +36,8 @@ type machine struct {
 	flags   []string
 	net     host.Net
 	disks   []*disk
+	cpu     processor
+	member  etcdMember
 	data    string   // data is the data directory.
 	process *process // process is nil while none runs.
 
@@ -86,7 +88,7 @@ func (m *machine) boot() {
 	cfg, err := server.LoadConfig(flags, []string{"ATOLL_CONFIG=/dev/null"})
 	w.must("load settings", err)
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
-		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
+		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: p.etcdClient(), machine: m}, Hostname: m.name, PID: pid,
 		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
 		ChainBlocks:    w.plan.chainBlocks,
 		Stripes:        w.plan.stripes,

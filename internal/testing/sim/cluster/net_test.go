@@ -82,10 +82,24 @@ func (l listener) Accept() (net.Conn, error) {
 }
 
 // socket is a connection that ends with its process.
-type socket struct{ *hosttest.Socket }
+type socket struct {
+	*hosttest.Socket
+	owner *process
+}
+
+func (s *socket) Read(p []byte) (int, error) {
+	n, err := s.Socket.Read(p)
+	s.owner.work(n)
+	return n, err
+}
+
+func (s *socket) Write(p []byte) (int, error) {
+	s.owner.work(len(p))
+	return s.Socket.Write(p)
+}
 
 func (p *process) own(c net.Conn) *socket {
-	s := &socket{hosttest.NewSocket(c)}
+	s := &socket{hosttest.NewSocket(c), p}
 	p.sockets = append(slices.DeleteFunc(p.sockets, (*socket).Closed), s)
 	if p.dead {
 		_ = s.Close()

@@ -35,6 +35,7 @@ type plan struct {
 	settings []string // Every server has these flags.
 	models   []diskModel
 
+	embeddedEtcd    bool // Each machine has a member of etcd, on its first disk.
 	etcdDelay       time.Duration
 	checkpointBytes int64
 	manifestAfter   int
@@ -97,14 +98,18 @@ func (w *world) addKey() {
 }
 
 func (w *world) startCluster() {
-	w.etcd = w.newEtcd()
 	w.plan.settings, w.plan.models = w.drawSettings(), subset(w, []diskModel{ssd, hdd})
 	servers := pick(w, 1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 6)
 	if w.scripted {
 		servers = scriptedServers
 	}
-	for i := range servers {
-		m := w.newMachine(i > 1, max(2, 5-servers))
+	w.startServers(servers, func(i int) *machine { return w.newMachine(i > 1, max(2, 5-servers)) })
+}
+
+func (w *world) startServers(n int, newMachine func(i int) *machine) {
+	w.etcd = w.newEtcd()
+	for i := range n {
+		m := newMachine(i)
 		if i > 0 {
 			m.flags = append(m.flags, "--join", "h1:7400", "--token", clienttest.Token(w.t, w.machines[0].process.server, 0))
 		}

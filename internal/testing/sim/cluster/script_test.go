@@ -27,6 +27,11 @@ func findScript(name string) func(*world) {
 			return bug.focus.run
 		}
 	}
+	for _, o := range overloads() {
+		if o.script() == name {
+			return o.run
+		}
+	}
 	return scripts[name]
 }
 

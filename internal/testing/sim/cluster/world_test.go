@@ -42,6 +42,8 @@ type world struct {
 	machines []*machine
 	live     map[string]*process // The key is the process's name as a client of etcd.
 
+	segments map[string]bool // These segment files have been on some disk.
+
 	backups   []*catalog.Backup // The operator takes one of the metadata before each episode.
 	lostNodes []lostNode        // The disks of these nodes are gone.
 	snapshots []snapshot        // A hypervisor takes one of all running machines before each episode.
@@ -91,6 +93,7 @@ func TestOneSeed(t *testing.T) {
 		w := &world{
 			t: t, ctx: context.Background(), seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
 			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
+			segments: map[string]bool{},
 		}
 		go w.collectGarbage()
 		script := findScript(os.Getenv(scriptVariable))
