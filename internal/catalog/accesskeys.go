@@ -22,7 +22,7 @@ import (
 //	readOnly      these three limit it, and may be absent
 //	bucket
 //	prefix
-//	bucketOwner   the user who must own the bucket; release 0.3.0 neither writes nor reads it
+//	bucketOwner   the user who must own the bucket; package migrate adds it to the keys of release 0.3.0
 //	bucketId      the medium that is the bucket, whatever its name is by now; release 0.5.0 neither writes nor reads it
 //	mirrors       the IDs of the mirrors that have brought it from another cluster; from level 7 on
 //	standby       none of those has been promoted since, so it is not accepted; from level 7 on
@@ -189,6 +189,21 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 		err = atoll.ErrConflict
 	}
 	return err
+}
+
+// UpdateAccessKey replaces the record that was read at k.Rev, or returns ErrConflict. It needs no cluster key,
+// so the secret must be as it was read.
+func (c *Catalog) UpdateAccessKey(ctx context.Context, k AccessKey) error {
+	ctx, done := bound(ctx)
+	defer done()
+	_, ok, err := c.putAt(ctx, accessKeyPrefix+k.ID, k.Rev, k)
+	if err == nil && !ok {
+		err = atoll.ErrConflict
+	}
+	if err != nil {
+		return fmt.Errorf("update access key %s: %w", k.ID, err)
+	}
+	return nil
 }
 
 // WrapAccessKeys wraps every access key and the client secret with the cluster's present key, if it has one.

@@ -16,6 +16,13 @@ import (
 // by one, and a release can be taken back until the upgrade is finalized.
 const Level = 8
 
+// MinLevel is the lowest level at which this program serves, and MinLevelRelease the first release that has it.
+// Package migrate raises a lower one before the server opens its session, so no code checks for a level up to MinLevel.
+const (
+	MinLevel        = 8
+	MinLevelRelease = "0.5.0"
+)
+
 // These are the levels from which features can be used; docs/admin/upgrades.md lists them for operators.
 // Most are compared with Cluster.Level, because older servers would misread, ignore or drop what the feature stores.
 // Those marked "Process" are compared with Process.Level, so they work before finalizing.
@@ -91,31 +98,32 @@ func CheckLevel(cl Cluster, known int) error {
 	return nil
 }
 
+// StoredLevel reads the cluster's level from the store. State may lag behind that, above all after a restore.
+func (c *Catalog) StoredLevel(ctx context.Context) (int, error) {
+	var cl Cluster
+	rev, err := c.readOptional(ctx, keyCluster, &cl)
+	if err == nil && rev == 0 {
+		err = fmt.Errorf("the catalog is empty: %w", atoll.ErrNotExist)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the cluster's format level: %w", err)
+	}
+	return cl.Level, nil
+}
+
 // RaiseLevel gives the cluster a higher level. One that it has, or a lower one, changes
 // nothing.
 func (c *Catalog) RaiseLevel(ctx context.Context, to int) error {
-	ctx, done := bound(ctx)
-	defer done()
-	for range maxRaces {
-		got, err := c.read(ctx, keyCluster)
-		var cl Cluster
-		if err == nil {
-			err = decode(got[0], &cl)
+	_, err := changeRecord(ctx, c, keyCluster, nil, func(cl *Cluster, found bool) (bool, error) {
+		if !found {
+			return false, atoll.ErrNotExist
 		}
-		if err == nil && cl.Level >= to {
-			return nil
-		}
-		ok := false
-		if err == nil {
-			cl.Level = to
-			ok, err = c.replaceKey(ctx, got[0], cl)
-		}
-		if err != nil {
-			return fmt.Errorf("raise the cluster's format level to %d: %w", to, err)
-		}
-		if ok {
-			return nil
-		}
+		rises := cl.Level < to
+		cl.Level = to
+		return rises, nil
+	})
+	if err != nil {
+		return fmt.Errorf("raise the cluster's format level to %d: %w", to, err)
 	}
-	return fmt.Errorf("raise the cluster's format level to %d: %w", to, atoll.ErrConflict)
+	return nil
 }

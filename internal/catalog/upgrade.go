@@ -44,12 +44,19 @@ func (u Upgrade) Due() bool { return u.To > u.From && len(u.Older) == 0 }
 const maxNamed = 8
 
 // OlderServers names the servers that hold the upgrade up.
-func (u Upgrade) OlderServers() string {
+func (u Upgrade) OlderServers() string { return nameServers(u.Older) }
+
+// RunningServers names the servers that have a session.
+func (st *State) RunningServers() string {
+	return nameServers(slices.DeleteFunc(st.serverReleases(), func(s ServerRelease) bool { return !s.Running }))
+}
+
+func nameServers(servers []ServerRelease) string {
 	var names []string
-	for _, s := range u.Older[:min(len(u.Older), maxNamed)] {
+	for _, s := range servers[:min(len(servers), maxNamed)] {
 		names = append(names, s.String())
 	}
-	if more := len(u.Older) - maxNamed; more > 0 {
+	if more := len(servers) - maxNamed; more > 0 {
 		names = append(names, fmt.Sprint(more, " more"))
 	}
 	return strings.Join(names, ", ")
@@ -80,9 +87,6 @@ func (st *State) Upgrade() Upgrade {
 	}
 	if u.To > u.From {
 		u.Older = slices.DeleteFunc(servers, func(s ServerRelease) bool { return s.Level == u.To })
-		slices.SortFunc(u.Older, func(a, b ServerRelease) int {
-			return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Member, b.Member))
-		})
 	}
 	return u
 }
@@ -105,7 +109,9 @@ func (st *State) serverReleases() []ServerRelease {
 			all[p.Member] = ServerRelease{Member: p.Member, Host: p.Host, Release: p.Version, Level: p.Level, Running: true}
 		}
 	}
-	return slices.Collect(maps.Values(all))
+	return slices.SortedFunc(maps.Values(all), func(a, b ServerRelease) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Member, b.Member))
+	})
 }
 
 // RequireLevel returns nil if the cluster has a format level. Otherwise it returns an error of the given kind,
@@ -117,10 +123,19 @@ func (st *State) RequireLevel(level int, what string, kind error) error {
 	return fmt.Errorf("%s needs format level %d, and the cluster has %d; %s: %w", what, level, st.Cluster.Level, st.Upgrade().Advice(), kind)
 }
 
+// StoredState reads the whole state from the store, for a step that must not rest on an outdated one.
+func (c *Catalog) StoredState(ctx context.Context) (*State, error) {
+	_, fresh, err := c.reload(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &fresh.State, nil
+}
+
 // Finalize raises the cluster's format level to that of its servers, unless dryRun is set. It reads the
 // state anew, because the step cannot be undone, and returns ErrVersion while a server is older.
 func (c *Catalog) Finalize(ctx context.Context, dryRun bool) (Upgrade, error) {
-	_, fresh, err := c.reload(ctx)
+	fresh, err := c.StoredState(ctx)
 	if err != nil {
 		return Upgrade{}, fmt.Errorf("finalize the upgrade: %w", err)
 	}

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
@@ -452,42 +451,6 @@ func testClassRefusals(t *testing.T) {
 	if !errors.Is(err, atoll.ErrInvalid) || c.info("v").Replicas != 3 {
 		t.Errorf("more replicas than the class has nodes: %v", err)
 	}
-}
-
-// Until an upgrade is finalized, nothing about classes is stored that an older server would lose.
-func TestClassesNeedTheFormatLevel(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	virtualtest.Run(t, testClassesNeedTheFormatLevel)
-}
-
-func testClassesNeedTheFormatLevel(t *testing.T) {
-	old := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelClasses - 1})
-	create(t, old, "v", "")
-	mustStop(t, old)
-	s, ctx, ssd := start(t, old.cfg, Options{}), t.Context(), proto.String("ssd")
-	label := func() error {
-		_, err := s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, DiskClass: ssd})
-		return err
-	}
-	for i, err := range []error{
-		label(),
-		errorOf(s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t), DiskClass: "ssd"})),
-		errorOf(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "w", SizeBytes: 1 << 20, DiskClass: "ssd"})),
-		errorOf(s.control.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "v", ColdClass: ssd})),
-	} {
-		if !errors.Is(err, atoll.ErrUnsupported) || !strings.Contains(err.Error()+api.Hint(err), "atoll cluster finalize") {
-			t.Errorf("call %d: %v", i, err)
-		}
-	}
-	if st := s.cat.State(); len(st.Nodes) != 3 || len(st.Classes) != 0 || st.Nodes[1].Label != "" {
-		t.Errorf("the refused calls left %v and %v", st.Nodes, st.Classes)
-	}
-	detected := s.cat.State().Nodes[1].Detected
-	noError(t, s.cat.SetNodeDetected(ctx, 1, "dropped"))
-	eventually(t, "the detected class is recorded again", func() bool { return s.cat.State().Nodes[1].Detected == detected })
-	eventually(t, "finalized", func() bool { return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil })
-	noError(t, label())
 }
 
 // A restore keeps the classes of its copy where the cluster has them, and otherwise says that it does not.

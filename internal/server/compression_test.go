@@ -13,7 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -72,10 +71,8 @@ func TestCompressionRefusals(t *testing.T) {
 }
 
 func testCompressionRefusals(t *testing.T) {
-	old, ctx := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelCompression - 1}), t.Context()
-	create(t, old, "v", "")
-	mustStop(t, old)
-	s := start(t, old.cfg, Options{})
+	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
+	create(t, s, "v", "")
 	set := func(r *atollv1.SetSettingsRequest) error {
 		r.Name = "v"
 		return errorOf(s.control.SetSettings(ctx, r))
@@ -84,11 +81,6 @@ func testCompressionRefusals(t *testing.T) {
 		r.Name, r.Compress = "new", true
 		return errorOf(s.control.CreateVolume(ctx, r))
 	}
-	want(t, set(&atollv1.SetSettingsRequest{Compress: new(true)}), atoll.ErrUnsupported)
-	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs"}), atoll.ErrUnsupported)
-	eventually(t, "the upgrade is finalized", func() bool {
-		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
-	})
 	hour := durationpb.New(time.Hour)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "db"}), atoll.ErrInvalid)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs", Replicas: 1}), atoll.ErrInvalid)

@@ -216,7 +216,7 @@ func TestLockLimits(t *testing.T) {
 }
 
 func testLockLimits(t *testing.T) {
-	s, ctx, must := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelLockedVersions - 1}), t.Context(), succeeds(t)
+	s, ctx, must := start(t, testConfig(t, testDir(t)), Options{}), t.Context(), succeeds(t)
 	create(t, s, "v", "")
 	forged := map[string]string{medium.PropLock: "2000-01-01T00:00:00Z 2200-01-01T00:00:00Z"}
 	must(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"v"}, Properties: forged}))
@@ -229,16 +229,8 @@ func testLockLimits(t *testing.T) {
 	setCap := func(c *api.Client, value string) error {
 		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: "max-lock", Value: value}))
 	}
-	mustStop(t, s)
-	s = start(t, s.cfg, Options{})
 	defer mustStop(t, s)
 	remote := remoteAdmin(t, s)
-	for _, err := range []error{lock(time.Hour), schedule(time.Hour), setCap(remote, "1d")} {
-		want(t, err, atoll.ErrUnsupported)
-	}
-	eventually(t, "the upgrade is finalized", func() bool {
-		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
-	})
 	want(t, lock(catalog.MaxLock+time.Hour), atoll.ErrInvalid)
 	must(nil, setCap(remote, "2d"))
 	must(nil, setCap(remote, "1d"))

@@ -13,7 +13,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	mediasettings "github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -249,7 +248,6 @@ func TestMinReplicasIsValidated(t *testing.T) {
 
 func testMinReplicasIsValidated(t *testing.T) {
 	ctx, cfg := t.Context(), testConfig(t, testDir(t), "--redis", "none")
-	mustStop(t, start(t, cfg, Options{level: catalog.LevelMinReplicas - 1}))
 	s := start(t, cfg, Options{})
 	c := client(t, s)
 	createWith := func(redundancy string, n int32) error {
@@ -262,12 +260,6 @@ func testMinReplicasIsValidated(t *testing.T) {
 		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}))
 	}
 	create(t, s, "disk", "volatile")
-	for _, err := range []error{createWith("", 2), set("", 2), configure("min-replicas", "2")} {
-		want(t, err, atoll.ErrUnsupported)
-	}
-	eventually(t, "the upgrade is finalized", func() bool {
-		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
-	})
 	noError(t, set("", 3))
 	for _, err := range []error{
 		createWith("replicas=2", 3), createWith("ec=2+1", 3), createWith("", -1), set("", 4), set("replicas=1", 2),

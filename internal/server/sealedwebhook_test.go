@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -19,8 +18,7 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 	virtualtest.Run(t, func(t *testing.T) {
 		receiver, ctx, ok := startWebhookReceiver(t), t.Context(), succeeds(t)
 		keys := clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "key"), "old")
-		cfg := testConfig(t, testDir(t), "--key-file", keys)
-		mustStop(t, start(t, cfg, Options{level: catalog.LevelSealedWebhook - 1}))
+		cfg := testConfig(t, testDir(t))
 		s := start(t, cfg, Options{})
 		inBackup := func() bool {
 			var backup bytes.Buffer
@@ -32,13 +30,14 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 			clienttest.NoError(t, err)
 			return bytes.Contains(text, []byte(webhookSecret))
 		}
-		eventually(t, "encryption is on", func() bool { return s.cat.State().Encryption.Key != "" })
 		ok(s.control.SetConfig(ctx, receiver.setting()))
 		receiver.await(t, health.StatusTest, "")
 		if !inBackup() {
-			t.Error("the URL is sealed while older servers may need it")
+			t.Error("the search of the backup misses the plain URL")
 		}
-		ok(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{}))
+		mustStop(t, s)
+		cfg.Key.File = keys
+		s = start(t, cfg, Options{})
 		eventually(t, "the URL is sealed", func() bool { return len(s.cat.State().Overrides.Webhook.Sealed) > 0 })
 		if inBackup() {
 			t.Error("a backup has the old URL")

@@ -32,6 +32,7 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/cluster/migrate"
 	"github.com/atollstore/atoll/internal/cluster/signon"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/export"
@@ -406,6 +407,9 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 	if err := s.endOldSession(ctx); err != nil {
 		return err
 	}
+	if err := s.migrate(ctx); err != nil {
+		return err
+	}
 	self := catalog.Process{
 		PID: s.opts.Machine.PID, Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.ClientAddr(s.nbdTCP()),
 		Wire: s.self.Reach(s.members.Addr()), Version: s.opts.Version, Started: s.started.UTC(), Copies: s.cfg.Replicas, FollowsSwaps: true,
@@ -445,6 +449,14 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 		})
 	}
 	return nil
+}
+
+// migrate precedes every session, because a catalog can be restored from an old backup while this server runs.
+func (s *Server) migrate(ctx context.Context) error {
+	if s.opts.offline { // A check must not end the way back.
+		return migrate.Check(ctx, s.cat)
+	}
+	return migrate.Run(ctx, s.cat, migrate.Options{Backup: s.membership.TakeBackup, Log: s.log})
 }
 
 // endOldSession ends what a crash of this server left: whoever holds the lock of

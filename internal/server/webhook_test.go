@@ -135,11 +135,10 @@ func TestWebhookIsRefused(t *testing.T) {
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) {
 		receiver, cfg := startWebhookReceiver(t), testConfig(t, testDir(t))
-		mustStop(t, start(t, cfg, Options{level: catalog.LevelWebhook - 1}))
 		s, valid := start(t, cfg, Options{}), receiver.setting().Value
 		clienttest.WantError(t, s.control.Authorize(t.Context(), api.Caller{Name: "alice"}, receiver.setting()), atoll.ErrDenied)
 		for url, want := range map[string]error{
-			valid: atoll.ErrUnsupported, valid[len("http://"):]: atoll.ErrInvalid, "s" + valid: atoll.ErrInvalid,
+			valid[len("http://"):]: atoll.ErrInvalid, "s" + valid: atoll.ErrInvalid,
 			valid + " ": atoll.ErrInvalid, valid + "%": atoll.ErrInvalid, valid + strings.Repeat("a", 2048): atoll.ErrInvalid,
 		} {
 			_, err := s.control.SetConfig(t.Context(), &atollv1.SetConfigRequest{Name: "webhook", Value: url})

@@ -127,6 +127,7 @@ var layers = map[string]int{
 	"internal/cluster/auth":          8,
 	"internal/cluster/settings":      8,
 	"internal/cluster/signon":        8,
+	"internal/cluster/migrate":       8,
 	"internal/cluster/member":        9,
 	"internal/primary/mediaset":      9,
 	"internal/primary/naming":        8,

@@ -60,9 +60,6 @@ func (b backend) loadKey(ctx context.Context, id string) (accessKey, error) {
 	if key.Secret, err = k.Secret(b.cfg.Keys); err != nil {
 		return accessKey{}, fmt.Errorf("%v: %w", err, atoll.ErrIO) // The fault is the server's, not the client's.
 	}
-	if key.BucketOwner, err = b.bucketOwner(ctx, k, key.Admin); err != nil {
-		return accessKey{}, err
-	}
 	return accessKey{key, k}, nil
 }
 
@@ -76,7 +73,8 @@ func keyOf(k catalog.AccessKey, u *catalog.User) (*gateway.Key, error) {
 		return nil, fmt.Errorf("the user of access key %s: %w", k.ID, atoll.ErrNotExist)
 	}
 	return &gateway.Key{
-		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketID: k.BucketID, BucketOwner: k.BucketOwner, Prefix: k.Prefix,
+		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix,
+		BucketID: k.BucketID, BucketOwner: cmp.Or(k.BucketOwner, k.User),
 		Granted: func(b gateway.Bucket, write bool) bool {
 			return who.Can(actionFor(write), auth.Object{Path: b.Name, ID: b.ID, Owner: b.Owner})
 		},

@@ -10,9 +10,9 @@ import (
 	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 
-// unboundKey stores a key of root as release 0.3.0 did.
-func (c *cluster) unboundKey(t *testing.T, bucket string) client {
-	k, secret, err := c.primary.Env().Catalog.CreateAccessKey(t.Context(), catalog.AccessKey{User: catalog.Root, Bucket: bucket}, nil)
+// migratedKey stores a key of root for a bucket of Alice, as the migration leaves those of release 0.3.0.
+func (c *cluster) migratedKey(t *testing.T, bucket string) client {
+	k, secret, err := c.primary.Env().Catalog.CreateAccessKey(t.Context(), catalog.AccessKey{User: catalog.Root, Bucket: bucket, BucketOwner: "alice"}, nil)
 	noError(t, err)
 	return client{id: k.ID, secret: secret}
 }
@@ -53,7 +53,7 @@ func (c *cluster) takenName(t *testing.T, b client) {
 	bob := b.as(c.newKey(t, &atollv1.CreateAccessKeyRequest{User: "bob"}))
 	older := bob.in("taken-older")
 	older.want(200, "PUT", "", "")
-	key, used, unused := b.as(c.newKey(t, limit)), b.as(c.unboundKey(t, b.bucket)), b.as(c.unboundKey(t, b.bucket))
+	key, used, unused := b.as(c.newKey(t, limit)), b.as(c.migratedKey(t, b.bucket)), b.as(c.migratedKey(t, b.bucket))
 	key.want(200, "PUT", "report", "text")
 	used.wantContent("report", "text")
 

@@ -106,7 +106,6 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	env.Media.OnWanted(func(atoll.MediumID) { f.places.askToRelease() })
 	f.wg.Go(func() { f.places.releaseUntil(ctx) })
 	f.wg.Go(func() { f.expireUntil(ctx) })
-	f.wg.Go(func() { backend{f}.bindOldKeys(ctx) })
 	return nil
 }
 

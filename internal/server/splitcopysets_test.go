@@ -3,35 +3,29 @@ package server
 import (
 	"testing"
 
-	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// Three nodes were filled at a format level without splits. After the upgrade, a fourth gets its share of that data.
-func TestOldCopysetsAreSplit(t *testing.T) {
+// A fourth node gets its share of the data with which three were filled.
+func TestFullCopysetsAreSplit(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	virtualtest.Run(t, testOldCopysetsAreSplit)
+	virtualtest.Run(t, testFullCopysetsAreSplit)
 }
 
-func testOldCopysetsAreSplit(t *testing.T) {
+func testFullCopysetsAreSplit(t *testing.T) {
 	const writes = 1000
 	cfg := testConfig(t, testDir(t), "--disk-limit", "256M", "--evict-after", "1s")
-	old := start(t, cfg, Options{level: catalog.LevelSplitCopysets - 1})
-	create(t, old, "disk", "writethrough")
-	dev := open(t, old, "disk")
-	fill(t, dev, writes, true)
-	export.Release(dev)
-	copysets := len(old.cat.State().Copysets)
-	mustStop(t, old)
-
 	s := start(t, cfg, Options{})
 	defer mustStop(t, s)
-	eventually(t, "the upgrade is due", func() bool { return listsProblem(s, "finalize-due") })
-	succeeds(t)(s.control.FinalizeUpgrade(t.Context(), &atollv1.FinalizeUpgradeRequest{}))
+	create(t, s, "disk", "writethrough")
+	dev := open(t, s, "disk")
+	fill(t, dev, writes, true)
+	export.Release(dev)
+	copysets := len(s.cat.State().Copysets)
+
 	if _, _, err := s.control.AddNode(t.Context()); err != nil {
 		t.Fatal(err)
 	}
