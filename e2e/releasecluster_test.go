@@ -13,10 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// Three stopped servers of each release start with this program as one cluster. They have all their data, take writes
+// Three stopped servers of each release start with this program as one cluster, and migrate it if they must. They have all their data, take writes
 // after finalizing, and go on without one of them. The servers keep their addresses, so the test needs a network of its own.
 func TestReleasedClusters(t *testing.T) {
 	tiertest.Extended(t)
@@ -96,7 +97,7 @@ func testReleasedCluster(t *testing.T, r release) {
 	first.finishPending()
 	first.verify("after the upgrade")
 
-	first.finalizeFrom(r.level)
+	first.finalizeFrom(max(r.level, catalog.MinLevel))
 	first.expireField()
 	first.change(2)
 	c.all[1].kill()

@@ -40,7 +40,9 @@ func testReleasedFiles(t *testing.T, r release) {
 	if index.SignOn != nil {
 		provider = startProvider(t, index.SignOn.Issuer)
 	}
+	backups := s.backups()
 	s.start()
+	s.wantMigrated(r, backups)
 	s.finishPending()
 	s.verify("after the upgrade")
 	s.verifyAccess(index)
@@ -49,7 +51,7 @@ func testReleasedFiles(t *testing.T, r release) {
 		s.verifySignOn(index.SignOn, provider)
 	}
 
-	s.finalizeFrom(r.level)
+	s.finalizeFrom(max(r.level, catalog.MinLevel))
 	s.expireField()
 	s.change(2)
 	if len(index.Encrypted) > 0 {
@@ -68,6 +70,26 @@ func testReleasedFiles(t *testing.T, r release) {
 		s.buckets.verify(when)
 	}
 	s.atoll("verify")
+}
+
+// backups returns the paths of the server's automatic backups.
+func (s *server) backups() []string {
+	paths, err := filepath.Glob(filepath.Join(s.data, "backups", "*.meta"))
+	must(s.t, err)
+	return paths
+}
+
+// wantMigrated checks that the first start on a release's files has added a backup to those before, if it had to migrate.
+func (s *server) wantMigrated(r release, before []string) {
+	s.t.Helper()
+	var status struct{ FormatLevel int }
+	s.ask(&status, "status")
+	if want := max(r.level, catalog.MinLevel); status.FormatLevel != want {
+		s.t.Errorf("the format level is %d, want %d", status.FormatLevel, want)
+	}
+	if r.level < catalog.MinLevel && slices.Equal(s.backups(), before) {
+		s.t.Error("the migration has saved no backup")
+	}
 }
 
 // unpack gives a server that has not started yet the files of a release, and takes over what its media must hold.

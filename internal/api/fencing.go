@@ -7,11 +7,11 @@ import (
 	"github.com/atollstore/atoll/internal/api/failover"
 )
 
-// announceFencing adds failover.FencingHeader to the answers that tell a volume's addresses.
-func announceFencing(o Options, next http.Handler) http.Handler {
+// announceFencing adds failover.FencingHeader to the answers that tell a volume's addresses. Clients of 0.5.0 look for it.
+func announceFencing(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		locates := r.URL.Path == atollv1connect.VolumeServiceGetVolumeProcedure || r.URL.Path == "/curve/v1/open"
-		if locates && o.Fencing != nil && o.Fencing() {
+		if locates {
 			w.Header().Set(failover.FencingHeader, "1")
 		}
 		next.ServeHTTP(w, r)

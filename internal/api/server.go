@@ -100,8 +100,6 @@ type Options struct {
 	Cluster string
 	// PeerGrant, if set, returns the grant of a bearer token that is root's at another server, or nil.
 	PeerGrant func(token string) *Grant
-	// Fencing, if set, reports whether to send failover.FencingHeader.
-	Fencing func() bool
 }
 
 // Mount serves another protocol at a path, which ends in "/" for all below it.
@@ -166,7 +164,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			public.Handle(m.Path, withAddress(admitPages(m), false))
 		}
 	}
-	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
+	return refuseTricks(announceFencing(public)), refuseTricks(announceFencing(private))
 }
 
 // IsControl reports whether a request is for the control API, the console, a health check, metrics or a profile.

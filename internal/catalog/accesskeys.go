@@ -140,9 +140,6 @@ func (c *Catalog) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.
 }
 
 func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
-	if err := c.State().RequireLevel(LevelS3, "S3", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	keys, err := c.AccessKeys(ctx)
 	if err != nil {
 		return err

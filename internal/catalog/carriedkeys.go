@@ -88,7 +88,7 @@ func (in *KeyImport) Add(ctx context.Context, carried CarriedKey, u User) error 
 	}
 	k, standby := carried.record(), in.have[carried.ID]
 	k.UserCreated, k.Rev, k.Mirrors = u.Created, standby.Rev, standby.Mirrors
-	return in.put(ctx, carried, k, LevelS3)
+	return in.put(ctx, carried, k)
 }
 
 // AddStandby records a key that a mirror brings, which clients can use after ActivateAccessKey. A
@@ -112,14 +112,11 @@ func (in *KeyImport) AddStandby(ctx context.Context, carried CarriedKey, mirror 
 	if !slices.Contains(k.Mirrors, mirror) {
 		k.Mirrors = append(slices.Clone(k.Mirrors), mirror)
 	}
-	return in.put(ctx, carried, k, LevelStandbyKeys)
+	return in.put(ctx, carried, k)
 }
 
-func (in *KeyImport) put(ctx context.Context, carried CarriedKey, k AccessKey, level int) error {
-	if carried.foreign() {
-		level = max(level, LevelForeignKeys)
-	}
-	err := errors.Join(carried.check(), in.cat.State().RequireLevel(level, "it", atoll.ErrUnsupported), in.cat.admit(k.User))
+func (in *KeyImport) put(ctx context.Context, carried CarriedKey, k AccessKey) error {
+	err := errors.Join(carried.check(), in.cat.admit(k.User))
 	isNew := k.Rev == 0
 	if isNew && (len(in.have) >= maxAccessKeys || in.perUser[k.User] >= maxUserAccessKeys) {
 		err = fmt.Errorf("a user may have %d and the cluster %d; revoke some: %w", maxUserAccessKeys, maxAccessKeys, atoll.ErrTooLarge)

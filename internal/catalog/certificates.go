@@ -20,7 +20,7 @@ type Certificate struct {
 	// ready for, by their hashes.
 	By    string `json:"by,omitempty"`
 	Knows string `json:"knows,omitempty"`
-	// TokenHash lets the other servers accept root's token of this server. Older releases drop it.
+	// TokenHash lets the other servers accept root's token of this server.
 	TokenHash string `json:"tokenHash,omitempty"`
 	// Release and Level are those of the program that the server last started with. Older releases
 	// drop both when they note their certificate, which they do at each start.

@@ -205,11 +205,6 @@ func (c *Catalog) SetNodeLabel(ctx context.Context, id atoll.NodeID, label strin
 	return c.changeNodeClass(ctx, id, func(n *Node) { n.Label = label })
 }
 
-// SetNodeDetected records the class that a node's server has detected.
-func (c *Catalog) SetNodeDetected(ctx context.Context, id atoll.NodeID, class string) error {
-	return c.changeNodeClass(ctx, id, func(n *Node) { n.Detected = class })
-}
-
 func (c *Catalog) changeNodeClass(ctx context.Context, id atoll.NodeID, change func(*Node)) error {
 	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
 		if !found {

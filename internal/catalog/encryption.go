@@ -64,14 +64,11 @@ func (c *Catalog) Encryption(ctx context.Context) (e Encryption, err error) {
 }
 
 // EnableEncryption turns encryption on with the given key, unless it is on, and returns the record in force.
-// It returns ErrUnsupported below LevelEncryption, crypt.ErrKey while a running server lacks the key.
+// It returns crypt.ErrKey while a running server lacks the key.
 func (c *Catalog) EnableEncryption(ctx context.Context, id crypt.KeyID) (Encryption, error) {
 	st := c.State()
 	if st.Encryption.Key != "" {
 		return st.Encryption, nil
-	}
-	if err := st.RequireLevel(LevelEncryption, "encryption", atoll.ErrUnsupported); err != nil {
-		return Encryption{}, err
 	}
 	if names := st.ServersWithout(id); len(names) > 0 {
 		return Encryption{}, fmt.Errorf("encryption begins when all servers have cluster key %s; restart these with it: %s: %w",

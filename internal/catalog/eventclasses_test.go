@@ -27,7 +27,7 @@ func TestRoutineChangesSpareThoseWithTheSameVerb(t *testing.T) {
 
 func TestFloodsDisplaceOnlyThemselves(t *testing.T) {
 	const keep = 10
-	c, at := catalogAtLevel(t, Level), time.Now()
+	c, at := newCatalog(t), time.Now()
 	var all []Event
 	add := func(n int, e Event) {
 		for i := range n {

@@ -28,7 +28,7 @@ type Event struct {
 
 	Address string `json:"address,omitempty"` // The client's request came from here.
 
-	Class EventClass `json:"class,omitempty"` // Releases up to 0.4.0 neither write nor read it.
+	Class EventClass `json:"class,omitempty"` // Releases up to 0.4.0 did not write it.
 	Topic string     `json:"topic,omitempty"` // The events of one API method share it. Those releases lack it too.
 }
 

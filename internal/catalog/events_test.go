@@ -6,7 +6,7 @@ import (
 )
 
 func TestFlushesPushNoOtherEventOut(t *testing.T) {
-	c := catalogAtLevel(t, Level)
+	c := newCatalog(t)
 	err := c.Note(t.Context(), Event{Kind: "call"})
 	for range keepCounted + 5 {
 		err = errors.Join(err, c.Note(t.Context(), Event{Kind: FlushEvent}))

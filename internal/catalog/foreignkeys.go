@@ -36,11 +36,6 @@ func checkCredentials(id, secret string) error {
 	return nil
 }
 
-// foreign reports whether the key has another form than those that CreateAccessKey makes.
-func (k CarriedKey) foreign() bool {
-	return len(k.ID) != accessKeyIDLength || strings.Trim(k.ID, accessKeyAlphabet) != "" || len(k.Secret) != 2*accessSecretBytes
-}
-
 // AddForeignKey is CreateAccessKey for a key that has its ID and secret already. It returns ErrExist if the ID is taken.
 func (c *Catalog) AddForeignKey(ctx context.Context, k AccessKey, secret string, ring *crypt.Keyring) (AccessKey, error) {
 	k.Stored, k.Key, k.Rev, k.Created = []byte(secret), nil, 0, now()
@@ -55,9 +50,6 @@ func (c *Catalog) addForeignKey(ctx context.Context, k AccessKey, ring *crypt.Ke
 	ctx, done := bound(ctx)
 	defer done()
 	if err := checkCredentials(k.ID, string(k.Stored)); err != nil {
-		return err
-	}
-	if err := c.State().RequireLevel(LevelForeignKeys, "an imported key", atoll.ErrUnsupported); err != nil {
 		return err
 	}
 	if err := c.admitAccessKey(ctx, k.User); err != nil {

@@ -8,25 +8,17 @@ import (
 	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
-func catalogAtLevel(t *testing.T, level int) *Catalog {
+func newCatalog(t *testing.T) *Catalog {
 	store := kv.NewMemory(kv.MemoryOptions{})
 	t.Cleanup(func() { _ = store.Close() })
 	c := openCatalog(t, store.Client("test"))
 	t.Cleanup(func() { c.Close() })
-	must(c.Init(t.Context(), Cluster{Name: "test", Level: level}))(t)
+	must(c.Init(t.Context(), Cluster{Name: "test", Level: Level}))(t)
 	return c
 }
 
-func TestForeignKeysWaitForFinalization(t *testing.T) {
-	c := catalogAtLevel(t, LevelForeignKeys-1)
-	_, err := c.AddForeignKey(t.Context(), AccessKey{ID: "shop", User: Root}, "a secret", nil)
-	wantErr(t, err, atoll.ErrUnsupported)
-	restore := must(c.ImportKeys(t.Context(), nil))(t)
-	wantErr(t, restore.Add(t.Context(), CarriedKey{ID: "shop", Secret: "a secret", User: Root}, User{Name: Root}), atoll.ErrUnsupported)
-}
-
 func TestMirrorFollowsAReusedKeyID(t *testing.T) {
-	c := catalogAtLevel(t, Level)
+	c := newCatalog(t)
 	bring := func(mirror, secret string, created int64) error {
 		k := CarriedKey{ID: "shop", Secret: secret, User: "alice", Created: time.Unix(created, 0)}
 		return must(c.ImportKeys(t.Context(), nil))(t).AddStandby(t.Context(), k, mirror)

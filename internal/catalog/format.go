@@ -90,7 +90,7 @@ import (
 // key and a head that lists an encrypted segment; else 1.
 //
 // The leader writes state/clock every five minutes, and at each jump: {"time":T,"jumps":[{"from":T,"to":T}]},
-// with the slowest server's times in RFC 3339, and at most 64 jumps. Release 0.4.0 ignores the key.
+// with the slowest server's times in RFC 3339, and at most 64 jumps.
 //
 // From format level 8, a medium's record can have "lock":{"dated":T,"until":T}. It lasts as long as
 // any lock of the medium's versions: until that time, and longer by the jumps since its date.

@@ -214,9 +214,9 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 		old, err = c.putFoundParent(ctx, old, m)
 	}
 	if err == nil {
-		old.Lock, err = c.keepFoundLock(ctx, old.Lock, m.Lock)
-	}
-	if err == nil {
+		if !m.Lock.Until.IsZero() && !old.Lock.Covers(m.Lock, c.clock.Read()) { // The longer lock stays.
+			old.Lock = m.Lock
+		}
 		old.Owner, old.Size, old.Policy, old.Props = m.Owner, m.Size, m.Policy, m.Props
 		old.FormerCodes = m.FormerCodes
 		if m.Parent == nil { // It was flattened, and its parent may be gone.
@@ -238,9 +238,6 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 	m.State, m.Rev, m.Trash = MediumLive, 0, nil
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("record medium: %w", err)
-	}
-	if _, err := c.keepFoundLock(ctx, Lock{}, m.Lock); err != nil {
-		return Medium{}, err
 	}
 	ctx, done := bound(ctx)
 	defer done()

@@ -43,9 +43,6 @@ func (g Grant) SameTarget(other Grant) bool {
 // SetGrant gives a user a grant in place of any other for its target, and drops the user's grants for deleted media.
 // It returns ErrNotExist if the user was removed since u was read, and ErrTooLarge at a limit.
 func (c *Catalog) SetGrant(ctx context.Context, u User, g Grant) error {
-	if err := c.State().RequireLevel(LevelGrants, "a grant", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	return c.changeGrants(ctx, u, func(grants []Grant) ([]Grant, error) {
 		i := slices.IndexFunc(grants, g.SameTarget)
 		if i >= 0 { // No limit may keep an owner from lowering a grant.

@@ -163,12 +163,3 @@ func (c *Catalog) UnlockLost(ctx context.Context, id atoll.MediumID) (unlocked b
 	}
 	return unlocked, nil
 }
-
-// keepFoundLock returns the longer of a restored record's lock and the one that the medium's log has. A lock proves that
-// the cluster had the format level for it, which it raises again.
-func (c *Catalog) keepFoundLock(ctx context.Context, restored, found Lock) (Lock, error) {
-	if found.Until.IsZero() || restored.Covers(found, c.clock.Read()) {
-		return restored, nil
-	}
-	return found, c.RaiseLevel(ctx, LevelLockedVersions)
-}

@@ -25,7 +25,7 @@ func withLockedMedium(t *testing.T, test func(*testing.T, *lockedCatalog)) {
 		defer store.Close()
 		c.Catalog = must(OpenWith(t.Context(), store.Client("a"), Options{Clock: clock.New(func() time.Time { return time.Now().Add(c.skew) })}))(t)
 		defer c.Close()
-		must(c.Init(t.Context(), Cluster{Level: LevelLockedVersions - 1}))(t)
+		must(c.Init(t.Context(), Cluster{Level: Level}))(t)
 		must(c.RecordTime(t.Context()))(t)
 		c.id = must(c.CreateMedium(t.Context(), Medium{Name: "a", Kind: KindVolume, Size: 1 << 30}))(t).ID
 		wantErr(t, c.edit(t, c.id, c.lockFor(lockDay)), nil)
@@ -125,10 +125,6 @@ func TestFoundLockOutlastsTheBackups(t *testing.T) {
 				t.Errorf("the lock is %v, want %v", got, want)
 			}
 			found.Lock = Lock{}
-		}
-		synctest.Wait()
-		if level := c.State().Cluster.Level; level != LevelLockedVersions {
-			t.Errorf("the format level is %d", level)
 		}
 	})
 }

@@ -14,7 +14,7 @@ const MaxMaintenance = 24 * time.Hour
 
 // Maintenance says until when each host is in maintenance. A host is so while it has an entry; servers
 // delete those that are over. All hosts share one record, so that two of them cannot each count on the
-// other to stay. Older servers ignore the record.
+// other to stay.
 type Maintenance map[string]time.Time
 
 // Has reports whether a host is in maintenance.

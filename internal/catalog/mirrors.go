@@ -148,15 +148,13 @@ func ValidateMirrorName(name string) error {
 	return nil
 }
 
-// AddMirror records a mirror. It returns ErrExist if its name is taken, ErrVersion below LevelMirrors.
+// AddMirror records a mirror. It returns ErrExist if its name is taken.
 func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
 	if err := ValidateMirrorName(m.Name); err != nil {
 		return err
 	}
 	var err error
 	switch st := c.State(); {
-	case st.Cluster.Level < LevelMirrors:
-		err = st.RequireLevel(LevelMirrors, "it", atoll.ErrVersion)
 	case len(st.Mirrors) >= MaxMirrors && st.Mirrors[m.Name].ID == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxMirrors, atoll.ErrTooLarge)
 	default:

@@ -9,7 +9,7 @@ import (
 const keyOverrides = statePrefix + "overrides"
 
 // Overrides replace settings of all servers while they run. A zero field leaves each server its own
-// value. Older servers ignore the record.
+// value.
 type Overrides struct {
 	RepairAfter time.Duration `json:"repairAfter,omitempty"`
 	RepairRate  *int64        `json:"repairRate,omitempty"` // The rate is in bytes a second, and 0 is no limit.

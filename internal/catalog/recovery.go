@@ -14,7 +14,7 @@ import (
 const keyRecovery = statePrefix + "recovery"
 
 // Recovery is what a reconciliation leaves for the operator to review. The settings may have gone back in
-// time, so nothing is deleted because of them while the record exists. Older servers ignore it.
+// time, so nothing is deleted because of them while the record exists.
 type Recovery struct {
 	Taken time.Time `json:"taken"` // The restored metadata is of this time.
 	// Nodes has the nodes that the reconciliation knew. Any other up to LastNode joined before the restore.

@@ -20,7 +20,7 @@ const (
 	JobRestore RemoteJobKind = "restore"
 	JobVerify  RemoteJobKind = "verify"
 	JobPrune   RemoteJobKind = "prune"
-	JobLock    RemoteJobKind = "lock" // It sets and extends the locks of a rule's copies, and needs LevelRemoteLocks.
+	JobLock    RemoteJobKind = "lock" // It sets and extends the locks of a rule's copies.
 )
 
 // RemoteJob is a long-running operation on an object store. It outlives the server that runs it: another one
@@ -41,11 +41,11 @@ type RemoteJob struct {
 	Group CopyGroup `json:"group,omitzero"`
 	// CopyID names the copy in the store that is restored or verified, or that a copy has made.
 	CopyID string `json:"copy,omitempty"`
-	// Versions makes a restore bring the medium's earlier copies too. It needs LevelRules.
+	// Versions makes a restore bring the medium's earlier copies too.
 	Versions bool `json:"versions,omitempty"`
-	// MarkedOnly restricts Versions to the named, protected and released ones. An older server brings all.
+	// MarkedOnly restricts Versions to the named, protected and released ones.
 	MarkedOnly bool `json:"markedOnly,omitempty"`
-	// Locks makes a restore lock the versions whose originals were locked. It needs LevelLockedVersions.
+	// Locks makes a restore lock the versions whose originals were locked.
 	Locks bool `json:"locks,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.
 	Source   string `json:"source,omitempty"`
@@ -54,7 +54,7 @@ type RemoteJob struct {
 
 	// Ancestors are those of a clone whose first copy has yet to store what it shares with them.
 	Ancestors []atoll.MediumID `json:"ancestors,omitempty"`
-	// Shared marks a restore whose medium may become a clone or a parent. It needs LevelSharedClones.
+	// Shared marks a restore whose medium may become a clone or a parent.
 	Shared bool `json:"shared,omitempty"`
 	// Parent is the job that this one waits for, which makes its medium a clone of the copy Origin.
 	Parent string `json:"parent,omitempty"`
@@ -117,7 +117,7 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 		j.ID = string(j.Kind) + "-" + c.mark()[:10]
 	}
 	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies.Get(RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}).Last.ID == ""
-	if firstCopy && c.State().Cluster.Level >= LevelSharedClones {
+	if firstCopy {
 		m, _ := c.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
 		for _, a := range m.Ancestors {
 			j.Ancestors = append(j.Ancestors, a.Medium)

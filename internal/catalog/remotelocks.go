@@ -38,12 +38,12 @@ func (st *State) LongestRuleLock() time.Duration {
 }
 
 // checkRuleLock leaves out the cap, which may have been lowered since the rule was set.
-func (st *State) checkRuleLock(length time.Duration) error {
+func checkRuleLock(length time.Duration) error {
 	if length == 0 {
 		return nil
 	}
 	if length < MinRuleLock || length > MaxLock/3*2 {
 		return fmt.Errorf("want a lock of at least an hour, and at most 66 years: %w", atoll.ErrInvalid)
 	}
-	return st.RequireLevel(LevelRemoteLocks, "a rule that locks its copies", atoll.ErrVersion)
+	return nil
 }

@@ -34,7 +34,7 @@ type RemoteRule struct {
 	State RuleState `json:"state,omitzero"`
 }
 
-// RuleOptions are the settings of a rule that need LevelRuleOptions.
+// RuleOptions are the optional settings of a rule.
 type RuleOptions struct {
 	// Exclude has names of media and directories that the rule leaves out, unless a longer path covers them.
 	Exclude []string `json:"exclude,omitempty"`
@@ -44,7 +44,7 @@ type RuleOptions struct {
 	TimeZone string `json:"timeZone,omitempty"`
 	// KeepDeleted is how long the copies of a purged medium stay after its removal, or 0 for no limit.
 	KeepDeleted time.Duration `json:"keepDeleted,omitempty"`
-	// Lock is how far ahead the store's Object Lock must keep the rule's copies, or 0. It needs LevelRemoteLocks.
+	// Lock is how far ahead the store's Object Lock must keep the rule's copies, or 0.
 	Lock time.Duration `json:"lock,omitempty"`
 }
 
@@ -99,14 +99,8 @@ func (r RemoteRule) SameSettings(other RemoteRule) bool {
 
 // CheckRule returns why the cluster cannot have a rule. It does not parse the schedule.
 func (st *State) CheckRule(r RemoteRule) error {
-	if err := st.checkRuleLock(r.Lock); err != nil {
+	if err := checkRuleLock(r.Lock); err != nil {
 		return err
-	}
-	if !r.equal(RuleOptions{}) {
-		const what = "a rule with a time, exclusions or a limit for deleted media"
-		if err := st.RequireLevel(LevelRuleOptions, what, atoll.ErrVersion); err != nil {
-			return err
-		}
 	}
 	switch {
 	case r.KeepDeleted < 0:
@@ -129,15 +123,13 @@ func (st *State) CheckRule(r RemoteRule) error {
 }
 
 // AddRemoteRule records a rule with a fresh State. It returns ErrExist if its name is taken,
-// ErrNotExist if the remote is gone, and ErrVersion below LevelRules.
+// and ErrNotExist if the remote is gone.
 func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
 	r.State = RuleState{Since: now()}
 	r.State.Locks = NewRuleLocks(r.Lock, r.State.Since)
 	err := c.State().CheckRule(r)
 	switch st := c.State(); {
 	case err != nil:
-	case st.Cluster.Level < LevelRules:
-		err = st.RequireLevel(LevelRules, "it", atoll.ErrVersion)
 	case len(st.RemoteRules) >= MaxRemoteRules && st.RemoteRules[r.Name].Name == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxRemoteRules, atoll.ErrTooLarge)
 	default:

@@ -59,7 +59,7 @@ type Remote struct {
 	Rate     int64     `json:"rate,omitempty"` // Rate is in bytes a second for each server; 0 is no limit.
 	ReadOnly bool      `json:"readOnly,omitempty"`
 	Created  time.Time `json:"created"`
-	// AsOf, if set, makes a read-only remote show its bucket as it was then. It needs LevelRemoteLocks.
+	// AsOf, if set, makes a read-only remote show its bucket as it was then.
 	AsOf time.Time `json:"asOf,omitzero"`
 
 	Scrub RemoteScrub `json:"scrub,omitzero"`

@@ -30,7 +30,7 @@ func (s sentReport) next(r NodeReport, st *State) (_ sentReport, due bool) {
 	switch {
 	case s.At.IsZero() || r.At.Before(s.At) || hasNews(s.NodeReport, r):
 		s.changed = r.At
-	case s.At.Sub(s.changed) >= repeatReportFor && st.Cluster.Level >= LevelQuiet:
+	case s.At.Sub(s.changed) >= repeatReportFor:
 		every = idleReportEvery
 	}
 	return sentReport{r, s.changed}, worthTelling(s.NodeReport, r, every)

@@ -9,12 +9,9 @@ import (
 )
 
 // ShardCopyset finds or makes a copyset with the members of like, only for segments of so many data shards.
-// A lost node endangers shards sooner than replicas, and this lets repair tell them apart. Before
-// LevelSplitCopysets it returns like. Concurrent callers may make a set each, which does no harm.
+// A lost node endangers shards sooner than replicas, and this lets repair tell them apart.
+// Concurrent callers may make a set each, which does no harm.
 func (c *Catalog) ShardCopyset(ctx context.Context, like Copyset, data int) (Copyset, error) {
-	if c.State().Cluster.Level < LevelSplitCopysets {
-		return like, nil
-	}
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {

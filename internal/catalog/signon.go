@@ -100,9 +100,6 @@ type SignOnCheck struct {
 
 // SetProvider replaces the provider and its client secret. A provider without an issuer removes both.
 func (c *Catalog) SetProvider(ctx context.Context, p Provider, secret string, ring *crypt.Keyring) error {
-	if err := c.State().RequireLevel(LevelSignOn, "single sign-on", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {

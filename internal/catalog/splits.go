@@ -85,12 +85,10 @@ func (st *State) PartsOf(id atoll.CopysetID, splits int) []Copyset {
 }
 
 // SplitCopyset gives half of a set's segments to a new copyset with the same members, in one transaction (K9).
-// No data moves, and neither half takes new segments again. It returns ErrVersion before LevelSplitCopysets,
-// ErrInvalid during a move or at MaxSplitDepth, and ErrConflict if the set has changed since it was read.
+// No data moves, and neither half takes new segments again. It returns ErrInvalid during a move or at MaxSplitDepth,
+// and ErrConflict if the set has changed since it was read.
 func (c *Catalog) SplitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
 	switch {
-	case c.State().Cluster.Level < LevelSplitCopysets:
-		err = fmt.Errorf("the upgrade is not finalized: %w", atoll.ErrVersion)
 	case len(set.Moves) > 0:
 		err = fmt.Errorf("a member is being replaced: %w", atoll.ErrInvalid)
 	case set.Depth() >= MaxSplitDepth:

@@ -9,20 +9,13 @@ import (
 )
 
 func catSplits(t *testing.T, p pair) {
-	must(p.a.Init(p.ctx, Cluster{ID: atoll.UUID{1}, Level: LevelSplitCopysets - 1}))(t)
+	must(p.a.Init(p.ctx, Cluster{ID: atoll.UUID{1}, Level: Level}))(t)
 	s := openSession(t, p.a, "a")
 	defer s.Close(p.ctx)
 	for n := range byte(4) {
 		must(p.a.RegisterNode(p.ctx, s, disk(n+1)))(t)
 	}
 	whole := must(p.a.EnsureCopyset(p.ctx, []atoll.NodeID{1, 2, 3}))(t)
-	_, _, err := p.a.SplitCopyset(p.ctx, whole)
-	wantErr(t, err, atoll.ErrVersion)
-	if must(p.a.ShardCopyset(p.ctx, whole, 2))(t).ID != whole.ID {
-		t.Error("shards have a set of their own before the upgrade is finalized")
-	}
-	wantErr(t, p.a.RaiseLevel(p.ctx, LevelSplitCopysets), nil)
-	waitState(t, p.a, func(st *State) bool { return st.Cluster.Level == LevelSplitCopysets })
 	shards := must(p.a.ShardCopyset(p.ctx, whole, 2))(t)
 	waitState(t, p.a, func(st *State) bool { return st.Copysets[shards.ID].Data == 2 })
 	if !shards.Retired || must(p.a.ShardCopyset(p.ctx, whole, 2))(t).ID != shards.ID {

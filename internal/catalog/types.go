@@ -43,16 +43,14 @@ type Node struct {
 	Created     time.Time    `json:"created"`
 	Down        time.Time    `json:"down,omitzero"`  // since when the controller knows it as down
 	Heir        atoll.NodeID `json:"heir,omitempty"` // of a draining node: the one to take its place
-	// Remove has the leader remove a draining node once it is drained. Older servers drop the
-	// field, and the node then stays until an operator removes it.
+	// Remove has the leader remove a draining node once it is drained.
 	Remove bool `json:"remove,omitempty"`
-	// Path is the directory that it was last served from. Older servers drop the field.
+	// Path is the directory that it was last served from.
 	Path string `json:"path,omitempty"`
 	// Label is the class that an operator has set, and Detected the one that the node's server found.
-	// Older servers drop Detected, and the node's server then records it again.
 	Label    string `json:"label,omitempty"`
 	Detected string `json:"detected,omitempty"`
-	// Missed says that the node's disk is refused with ErrMissed. Older servers drop the field, and admit the disk.
+	// Missed says that the node's disk is refused with ErrMissed.
 	Missed bool `json:"missed,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
@@ -218,11 +216,10 @@ type Process struct {
 	Activity Activity `json:"activity,omitzero"`
 	// Problems are what only this process can see, the worst first.
 	Problems []Problem `json:"problems,omitempty"`
-	// FollowsSwaps says that it checks a medium's name after opening it, as SwapNames requires.
+	// FollowsSwaps and BindsKeys are true for every server. Only release 0.5.0 reads them.
 	FollowsSwaps bool `json:"followsSwaps,omitempty"`
-	// BindsKeys says that it accepts NBD access keys that are bound to a user.
-	BindsKeys bool `json:"bindsKeys,omitempty"`
-	// Machine is zero if Host was set by hand, and for older servers.
+	BindsKeys    bool `json:"bindsKeys,omitempty"`
+	// Machine is zero if Host was set by hand.
 	Machine Machine `json:"machine,omitzero"`
 	// Sentinel is zero unless the process answers Redis clients as a Sentinel.
 	Sentinel Sentinel `json:"sentinel,omitzero"`
@@ -417,9 +414,8 @@ type Medium struct {
 	Plaintext bool `json:"plaintext,omitempty"`
 
 	// RestoredFrom is the source (CLUSTER/MEDIUM) of the copy that the medium was restored from.
-	// Older servers drop it, which only makes a later restore ask for an explicit source.
 	RestoredFrom string `json:"restoredFrom,omitempty"`
-	// RestoredCopy is that copy's ID. Older servers drop it too.
+	// RestoredCopy is that copy's ID.
 	RestoredCopy string `json:"restoredCopy,omitempty"`
 
 	// Lock lasts at least as long as the lock of each version, because it is extended first (K10).

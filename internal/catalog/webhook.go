@@ -45,8 +45,8 @@ func (w *Webhook) Address(ring *crypt.Keyring) (string, error) {
 }
 
 // needsWrap reports whether a cluster key should protect the URL and does not yet.
-func (w *Webhook) needsWrap(with crypt.KeyID, level int) bool {
-	return w.Exists() && with != "" && level >= LevelSealedWebhook && w.Key.KeyID() != with
+func (w *Webhook) needsWrap(with crypt.KeyID) bool {
+	return w.Exists() && with != "" && w.Key.KeyID() != with
 }
 
 func (w *Webhook) wrap(ring *crypt.Keyring, with crypt.KeyID) (err error) {
@@ -80,7 +80,7 @@ func (c *Catalog) SetWebhook(ctx context.Context, url string, ring *crypt.Keyrin
 
 // WebhookNeedsWrap reports whether WrapWebhook has something to do.
 func (st *State) WebhookNeedsWrap() bool {
-	return st.Overrides.Webhook.needsWrap(st.Encryption.Key, st.Cluster.Level)
+	return st.Overrides.Webhook.needsWrap(st.Encryption.Key)
 }
 
 // WrapWebhook protects the webhook's URL with the cluster's present key, if it has one.
@@ -107,7 +107,7 @@ func (c *Catalog) changeWebhook(ctx context.Context, ring *crypt.Keyring, change
 			return err
 		}
 		changed := change(&o.Webhook)
-		if o.Webhook.needsWrap(e.Key, c.State().Cluster.Level) {
+		if o.Webhook.needsWrap(e.Key) {
 			changed, err = true, o.Webhook.wrap(ring, e.Key)
 		}
 		if err != nil || !changed {

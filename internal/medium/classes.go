@@ -56,7 +56,7 @@ type routing struct {
 func (m *Medium) routing() routing {
 	p, nodes := m.Info().Policy, m.opts.Nodes
 	r := routing{m: m, st: m.opts.Catalog.State(), policy: p, code: p.SealedCode(), takesReplicas: true, takesShards: true, compactsCoded: true}
-	r.compress = compresses(p, r.st)
+	r.compress = p.Compress
 	if r.compress || m.table.hasCompression.Load() {
 		r.space, r.segment = nodes.Space(), m.usual().Bytes()
 	}

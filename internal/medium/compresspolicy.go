@@ -15,11 +15,6 @@ import (
 // ErrExpands is the ErrNoSpace of a compaction that would take more raw space than it frees, while space is short.
 var ErrExpands = fmt.Errorf("the data would expand: %w", atoll.ErrNoSpace)
 
-// compresses reports whether new coded segments are compressed. A restored catalog may have too low a level for that.
-func compresses(p catalog.Policy, st *catalog.State) bool {
-	return p.Compress && st.Cluster.Level >= catalog.LevelCompression
-}
-
 // untried reports whether compression is yet to look at a segment. Like the other methods of routing, it needs Medium.mu.
 func (r *routing) untried(o atoll.Ordinal, s *slot) bool {
 	return r.compress && !s.isCompressed() && !s.incompressible && r.m.table.hasData(o)

@@ -229,14 +229,10 @@ func TestNoSilentPlaintext(t *testing.T) {
 	if os.Getenv("ATOLL_ENCRYPTED") != "" {
 		tiertest.NotApplicable(t, "it begins with a cluster that is not encrypted")
 	}
-	atLevel(t, catalog.LevelEncryption-1, 3, func(t *testing.T, c *mediumtest.Cluster) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		ctx, o, stale := t.Context(), c.Owner("a"), c.Owner("stale")
 		o.Keys = c.Ledger.Keyring(mediumtest.KeyName)
 		rec := catalog.Medium{Name: "toy", Kind: catalog.KindDB, Size: atoll.MaxVolumeSize}
-		if _, err := medium.Create(ctx, o.Options(), rec); !errors.Is(err, atoll.ErrUnsupported) || !strings.Contains(err.Error(), "format level 5") {
-			t.Errorf("below the level: %v", err)
-		}
-		must(t, o.Catalog.RaiseLevel(ctx, catalog.LevelEncryption))
 		gateway, err := o.Catalog.OpenSession(ctx, catalog.Process{Host: "lacking", Roles: []string{"gateway"}})
 		must(t, err)
 		_, err = medium.Create(ctx, o.Options(), rec)

@@ -158,7 +158,7 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 		return 0, fmt.Errorf("encode %d segments of medium %v: %w", len(cargo), m.id, atoll.ErrInvalid)
 	}
 	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
-	e.compress, e.optional = compresses(policy, m.opts.Catalog.State()), !policy.NeedsShards()
+	e.compress, e.optional = policy.Compress, !policy.NeedsShards()
 	if e.compress && !qos.Paced(ctx) {
 		defer m.haste.demand()()
 	}

@@ -290,9 +290,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 		if h, err = lane.withoutUnanswered(h); err != nil {
 			return h, err
 		}
-		if r.m.opts.Catalog.State().Cluster.Level >= catalog.LevelAbandonedRanges {
-			h = headFolded(h, r.m.opts.ManifestAfter)
-		}
+		h = headFolded(h, r.m.opts.ManifestAfter)
 		if h, seg, err = headRegister(h, l, copyset, size, r.m.opts.maxListed()); err == nil {
 			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
 			h.Unsealed[len(h.Unsealed)-1].Salt = salt

@@ -43,9 +43,6 @@ func (v *Version) setLock(l catalog.Lock) {
 // After a crash or a failed write, the record may be locked although no version is.
 func (m *Medium) Lock(ctx context.Context, until map[uint64]time.Time) error {
 	cat := m.opts.Catalog
-	if err := cat.State().RequireLevel(catalog.LevelLockedVersions, "a lock", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	now := cat.Clock().Read()
 	lock := func(s *State) error {
 		for number, end := range until {

@@ -58,7 +58,6 @@ type draft struct {
 	remaps  map[atoll.Ordinal]*remap // to be written; nil to copy
 	placed  map[atoll.Ordinal]Ref    // where they were
 
-	useDeltas   bool                    // The table is written in the format of level 7.
 	chunks      []*draftChunk           // They are in the table's order, and nil where nothing changes.
 	chunkRefs   []Ref                   // The chunks are stored here.
 	entries     map[atoll.Ordinal]entry // These are the entries of segments that were open.
@@ -72,9 +71,6 @@ type draft struct {
 // checkpoint or a merge of deltas can write most of the table, which says nothing about that.
 func (d *draft) cost(written int64) int64 {
 	const usualTableBlocks = 64
-	if compacts := d.ck != nil && d.ck.moved != nil; compacts && !d.useDeltas {
-		return written
-	}
 	return max(0, written-max(0, d.tableBlocks-usualTableBlocks))
 }
 
@@ -146,8 +142,6 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 		roots: map[uint64][]byte{}, remaps: map[atoll.Ordinal]*remap{}, placed: map[atoll.Ordinal]Ref{},
 		entries: map[atoll.Ordinal]entry{}, deltas: map[Ref][]atoll.Ordinal{},
 	}
-	// A restored catalog may have a lower level than the one that the table was written at.
-	d.useDeltas = len(d.man.Deltas) > 0 || m.table.hasCompression.Load() || m.opts.Catalog.State().Cluster.Level >= catalog.LevelTableDeltas
 	m.mergeHead(d.head)
 	if ck.rooted() {
 		old := d.man.Mark

@@ -137,6 +137,8 @@ type Medium struct {
 	sweeps chan struct{}      // something for sweep to do
 	wg     sync.WaitGroup
 
+	encodeChunk func(*tablePart) []byte // Tests replace it, to store the table of an earlier release.
+
 	copyRemapsAfter time.Time // Until then no manifest copies remaps that it need not. Whoever writes one owns it.
 
 	minimumUsed chan struct{} // minimumUsed wakes followRecord.

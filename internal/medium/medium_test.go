@@ -28,14 +28,8 @@ const kindPut = medium.FirstKind
 // inBubble runs a test where time costs nothing.
 func inBubble(t *testing.T, nodes int, fn func(t *testing.T, c *mediumtest.Cluster)) {
 	t.Helper()
-	atLevel(t, catalog.Level, nodes, fn)
-}
-
-// atLevel is inBubble at a given format level.
-func atLevel(t *testing.T, level, nodes int, fn func(t *testing.T, c *mediumtest.Cluster)) {
-	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := mediumtest.NewClusterAt(t, level, nodes)
+		c := mediumtest.NewCluster(t, nodes)
 		defer c.Close()
 		fn(t, c)
 	})

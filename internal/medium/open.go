@@ -108,7 +108,7 @@ func Open(ctx context.Context, opts Options, id atoll.MediumID) (*Medium, error)
 
 func newMedium(opts Options, id atoll.MediumID, h catalog.Head) *Medium {
 	m := &Medium{
-		born: time.Now(),
+		born: time.Now(), encodeChunk: (*tablePart).encode,
 		opts: opts, log: opts.Log, metrics: opts.Metrics, id: id, epoch: h.Epoch, table: newTable(),
 		manifests: make(chan struct{}, 1), copies: make(chan struct{}, maxMoves), moves: make(chan struct{}, 1), encodes: make(chan struct{}, 1), updates: make(chan struct{}, 1), lost: make(chan struct{}),
 		keeps: make(chan struct{}, 1), sweeps: make(chan struct{}, 1), minimumUsed: make(chan struct{}, 1), noting: make(chan struct{}, 1),

@@ -45,17 +45,16 @@ func resumeWrites(t *testing.T, o *mediumtest.Owner, k *toy) {
 func TestWritesResumeAfterOutage(t *testing.T) {
 	tiertest.Standard(t)
 	for name, tc := range map[string]struct {
-		level, maxListed int
-		outage           time.Duration
-		crash, noInodes  bool
+		maxListed       int
+		outage          time.Duration
+		crash, noInodes bool
 	}{
-		"hours":            {level: catalog.Level, maxListed: 70, outage: 2 * time.Hour},
-		"then a crash":     {level: catalog.Level, maxListed: 70, outage: 10 * time.Minute, crash: true},
-		"no inodes":        {level: catalog.Level, maxListed: 70, outage: 2 * time.Minute, noInodes: true},
-		"before finalized": {level: catalog.LevelAbandonedRanges - 1, maxListed: 600, outage: 12 * time.Minute},
+		"hours":        {maxListed: 70, outage: 2 * time.Hour},
+		"then a crash": {maxListed: 70, outage: 10 * time.Minute, crash: true},
+		"no inodes":    {maxListed: 70, outage: 2 * time.Minute, noInodes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atLevel(t, tc.level, 3, func(t *testing.T, c *mediumtest.Cluster) {
+			inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 				o := c.Owner("a")
 				k := openToy(t, o, o.Create("toy", 64).ID)
 				must(t, k.put(1, 7))
@@ -73,8 +72,8 @@ func TestWritesResumeAfterOutage(t *testing.T) {
 				if listed := len(h.Dropped) + len(h.Abandoned); listed > tc.maxListed {
 					t.Errorf("the head has %d entries after %d attempts", listed, h.Next)
 				}
-				if (len(h.Abandoned) > 0) != (tc.level >= catalog.LevelAbandonedRanges) {
-					t.Errorf("at level %d the head has the ranges %v", tc.level, h.Abandoned)
+				if len(h.Abandoned) == 0 {
+					t.Error("the head has no ranges")
 				}
 				if tc.crash {
 					o.Die()
@@ -94,21 +93,19 @@ func TestWritesResumeAfterOutage(t *testing.T) {
 
 // Releases up to 0.3.0 left heads with 512 dropped segments, and registered no further one.
 func TestFullHeadIsCured(t *testing.T) {
-	for _, level := range []int{catalog.LevelAbandonedRanges - 1, catalog.Level} {
-		atLevel(t, level, 3, func(t *testing.T, c *mediumtest.Cluster) {
-			ctx, o := t.Context(), c.Owner("a")
-			id := o.Create("toy", 64).ID
-			k := openToy(t, o, id)
-			must(t, k.put(1, 7))
-			must(t, k.m.Close(ctx))
-			h, err := o.Catalog.Head(ctx, id)
-			must(t, err)
-			for h.Dropped = slices.Clone(h.Dropped); len(h.Dropped) < 512; h.Next++ {
-				h.Dropped = append(h.Dropped, atoll.SegmentID{Medium: id, Ordinal: h.Next, Copyset: h.Sealed[0].Seg.Copyset})
-			}
-			_, err = o.Catalog.SwapHead(ctx, h)
-			must(t, err)
-			resumeWrites(t, o, openToy(t, o, id))
-		})
-	}
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, o := t.Context(), c.Owner("a")
+		id := o.Create("toy", 64).ID
+		k := openToy(t, o, id)
+		must(t, k.put(1, 7))
+		must(t, k.m.Close(ctx))
+		h, err := o.Catalog.Head(ctx, id)
+		must(t, err)
+		for h.Dropped = slices.Clone(h.Dropped); len(h.Dropped) < 512; h.Next++ {
+			h.Dropped = append(h.Dropped, atoll.SegmentID{Medium: id, Ordinal: h.Next, Copyset: h.Sealed[0].Seg.Copyset})
+		}
+		_, err = o.Catalog.SwapHead(ctx, h)
+		must(t, err)
+		resumeWrites(t, o, openToy(t, o, id))
+	})
 }

@@ -22,11 +22,8 @@ type Roster struct {
 	Rev        int64                     `json:"rev"`
 }
 
-// rosterOf returns the nodes that are not removed. The roster is empty below catalog.LevelRoster.
+// rosterOf returns the nodes that are not removed.
 func rosterOf(st *catalog.State) Roster {
-	if st.Cluster.Level < catalog.LevelRoster {
-		return Roster{}
-	}
 	r := Roster{Hosts: map[string][]atoll.NodeID{}, Generation: st.Generation, Rev: st.Rev}
 	for id, n := range st.Nodes {
 		if n.State != catalog.NodeRemoved {

@@ -1,7 +1,6 @@
 package medium_test
 
 import (
-	"bytes"
 	"errors"
 	"math/rand/v2"
 	"testing"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -127,20 +125,18 @@ func TestSalvageReleasesWhatALostRemapKeeps(t *testing.T) {
 	})
 }
 
-func TestTableKeepsItsFormatUntilFinalized(t *testing.T) {
-	atLevel(t, catalog.LevelTableDeltas-1, 3, func(t *testing.T, c *mediumtest.Cluster) {
+// The chunks of the levels before 7 do not list the targets of remaps. The next manifest adds them.
+func TestDenseTableIsConverted(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("one")
-		o.ManifestAfter = 1
-		b := compactedBook(t, o)
+		b, dense := compactedBook(t, o), 0
+		b.m.WriteDenseChunks(&dense)
 		must(t, b.m.Close(t.Context()))
+		if dense == 0 {
+			t.Fatal("the table has no dense chunk")
+		}
 		b = mustBook(t, o, b.m.Info().ID)
 		must(t, b.check())
-		for name, p := range c.Files() {
-			if bytes.Contains(p, []byte("ATMC\x05")) || bytes.Contains(p, []byte("ATMR\x04")) {
-				t.Errorf("an earlier release cannot read %s", name)
-			}
-		}
-		must(t, o.Catalog.RaiseLevel(t.Context(), catalog.LevelTableDeltas))
 		must(t, b.checkpoint())
 		must(t, b.check())
 		loseRemap(t, b) // An open no longer reads it.

@@ -14,7 +14,7 @@ func (m *Medium) chooseChunks(d *draft) {
 	for i, dc := range d.eachChunk {
 		changes := dc.changed.len()
 		small := dc.used <= rewriteShare*m.opts.ManifestAfter
-		whole := !d.useDeltas || dc.chunk.ref.IsZero() || small || rewriteShare*changes >= dc.used
+		whole := dc.chunk.ref.IsZero() || small || rewriteShare*changes >= dc.used
 		switch {
 		case dc.used == chunkEntries && dc.chunk.allGone(m.base()):
 			dc.gone, dc.write, d.chunkRefs[i] = true, false, Ref{}

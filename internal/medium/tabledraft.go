@@ -99,7 +99,7 @@ func (m *Medium) draftTable(d *draft) {
 // draftChunk empties a chunk's sets into a draft, and looks at each of their segments.
 func (m *Medium) draftChunk(d *draft, c *chunk) {
 	// A chunk from before format level 7 does not list the targets of its remaps.
-	lacksTargets := d.useDeltas && c.serial == 0 && len(c.links) > 0
+	lacksTargets := c.serial == 0 && len(c.links) > 0
 	if m.movable(d, c.ref) || lacksTargets {
 		d.of(c).write = true
 	}
@@ -214,7 +214,7 @@ func (m *Medium) adoptTable(d *draft) {
 			c.ref, c.serial = d.chunkRefs[i], 0
 			t.own(c.ref, +1)
 		}
-		if dc.write && d.useDeltas {
+		if dc.write {
 			c.serial = d.man.Serial
 		}
 		for _, n := range dc.counts {

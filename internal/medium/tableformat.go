@@ -99,15 +99,6 @@ func (t *tablePart) encode() []byte {
 // hasCompression reports whether an entry needs version 6.
 func (e *entry) hasCompression() bool { return e.Stored != 0 || e.Incompressible }
 
-// encodeDense returns the chunk that begins at first in the format of the levels before 7.
-func (t *tablePart) encodeDense(first atoll.Ordinal, used int) []byte {
-	entries := make([]entry, used)
-	for _, r := range t.rows {
-		entries[r.ordinal-first] = r.entry
-	}
-	return encodeChunk(t.medium, first, entries)
-}
-
 func appendEntry(p []byte, e *entry) []byte {
 	flags := uint64(e.State) | uint64(e.Lane)<<laneShift | uint64(len(e.Unverified))<<unverifiedShift
 	flags |= flagIf(e.Removed, flagRemoved) | flagIf(!e.Remap.IsZero(), flagRemap)

@@ -100,13 +100,8 @@ func (w *tableWriter) add(first atoll.Ordinal, p []byte, stored func(Ref)) {
 }
 
 func (w *tableWriter) addChunk(index int, dc *draftChunk, rows []row) {
-	part, first := tablePart{w.m.id, w.d.man.Serial, rows}, dc.chunk.firstOrd
-	stored := func(ref Ref) { w.d.chunkRefs[index] = ref }
-	if w.d.useDeltas {
-		w.add(first, part.encode(), stored)
-	} else {
-		w.add(first, part.encodeDense(first, dc.used), stored)
-	}
+	part := tablePart{w.m.id, w.d.man.Serial, rows}
+	w.add(dc.chunk.firstOrd, w.m.encodeChunk(&part), func(ref Ref) { w.d.chunkRefs[index] = ref })
 }
 
 func (w *tableWriter) addDelta(rows []row) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/budget"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/web"
@@ -21,7 +20,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
 	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, listen.PolicyFor(s.cfg.PrivateMetrics, s.cfg.Listen))}
-	o.Cluster, o.PeerGrant, o.Fencing = s.cluster.ID.String(), s.membership.PeerGrant, s.allFence
+	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.PeerGrant
 	o.SignOn = s.signOn
 	o.TLS = listen.PolicyFor(listen.LoginUnlessTrusted, s.cfg.Listen).TLS
 	if s.opts.Faults {
@@ -52,15 +51,6 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 		s.serveHTTP(l, unix)
 	}
 	return nil
-}
-
-func (s *Server) allFence() bool {
-	for _, p := range s.cat.State().Processes {
-		if p.Level < catalog.LevelFencing {
-			return false
-		}
-	}
-	return true
 }
 
 // serveHTTP serves h on l until Stop.

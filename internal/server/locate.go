@@ -21,7 +21,6 @@ func (s *Server) startReplicaReads(env *frontend.Env) {
 		return client.Reader(primary.Process, primary.Dialer(locate.ALPN))
 	}
 	env.Locations = new(locate.Server)
-	env.Listen.HandlePeers(locate.ALPNVersion1, locate.RefuseVersion1)
 	env.Listen.HandlePeers(locate.ALPN, func(ctx context.Context, conn net.Conn) {
 		state := conn.(*tls.Conn).ConnectionState()
 		origin := mediaset.Origin(&state)

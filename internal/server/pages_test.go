@@ -110,7 +110,7 @@ func testRawPages(t *testing.T) {
 	ok(nil, has("new", "source"))
 	for name, want := range map[string]int{"new": catalog.LevelS3, "existing": catalog.LevelPages} {
 		rec, err := naming.Find(ctx, s.cat, name)
-		if ok(rec, err); ingest.LayoutOf(s.cat, rec).Level != want {
+		if ok(rec, err); ingest.LayoutOf(rec).Level != want {
 			t.Errorf("%s would pass its pages on with another level than %d", name, want)
 		}
 	}

@@ -155,8 +155,7 @@ func parseBuckets(text string, media int) (offer bucketOffer, err error) {
 // followBuckets gives a follower's buckets the rules and owners of the other cluster's, and puts their keys on standby (MR9).
 func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv1.ExchangeMirrorResponse) error {
 	offer, err := parseBuckets(r.Buckets, len(m.Media))
-	level := g.cat.State().Cluster.Level
-	if len(offer.Buckets) == 0 || level < catalog.LevelS3 {
+	if len(offer.Buckets) == 0 {
 		return g.tolerate(m, err)
 	}
 	if m, err = g.find(ctx, m.Name, m.ID); err == nil {
@@ -178,9 +177,6 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 		if b.Owner.Account = b.Account; err == nil && !slices.Contains(owners, b.Owner) {
 			owners = append(owners, b.Owner)
 		}
-	}
-	if level < catalog.LevelStandbyKeys {
-		return nil
 	}
 	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
 		now.Owners = owners

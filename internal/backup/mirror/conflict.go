@@ -33,9 +33,6 @@ func conflictOf(m catalog.Mirror, theirs *atollv1.Mirror) (_ catalog.MirrorConfl
 	const source, follower = catalog.MirrorSource, catalog.MirrorFollower
 	weLack := theirs.Snapshot != "" && m.Snapshot(theirs.Snapshot).ID == ""
 	theyLack := m.Current().ID != "" && !slices.Contains(theirs.Snapshots, m.Current().ID)
-	if theirs.Revision == "" { // Release 0.2.0 does not list its snapshots, so only a sync can tell.
-		theyLack = m.Diverged || m.Conflict == catalog.MirrorDiverged && weLack
-	}
 	var diverged bool
 	var otherwise catalog.MirrorConflict
 	switch role := catalog.MirrorRole(theirs.Role); {
@@ -109,7 +106,7 @@ func (g *Manager) compare(ctx context.Context, m catalog.Mirror) error {
 		return nil
 	}
 	current, err := g.recordConflict(ctx, m, revision(m), conflict)
-	if err != nil || !current || theirs.Revision == "" || theirs.Problem.GetCode() == string(conflict) {
+	if err != nil || !current || theirs.Problem.GetCode() == string(conflict) {
 		return err
 	}
 	_, err = ask(ctx, p, mirrorClient.ReportMirror, &atollv1.ReportMirrorRequest{Name: m.Name, Id: m.ID, Revision: theirs.Revision, Problem: string(conflict)})

@@ -39,10 +39,3 @@ func TestBothClustersFindTheSameConflict(t *testing.T) {
 		}
 	}
 }
-
-func TestOlderSourceThatIsAheadIsNoConflict(t *testing.T) {
-	m, _ := sideOf("follower a")
-	if got, _ := conflictOf(m, &atollv1.Mirror{Role: "source", Snapshot: "b"}); got != "" {
-		t.Errorf("got %q", got)
-	}
-}

@@ -73,20 +73,15 @@ func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 	return c.followLocks(ctx)
 }
 
-func (c *versionCopier) canLock() bool {
-	return c.g.cat.State().Cluster.Level >= catalog.LevelLockedVersions
-}
-
 func (c *versionCopier) applyMarks(st *medium.State) (changed bool) {
-	return c.src.applyMarks(c.tenure(), c.o.ID(), c.canLock(), st)
+	return c.src.applyMarks(c.tenure(), c.o.ID(), st)
 }
 
 // followLocks locks the versions here for as long as the source does, but no longer than this cluster's cap allows.
-// Below the format level of locks, they are only protected.
 func (c *versionCopier) followLocks(ctx context.Context) error {
 	st, now := c.g.cat.State(), c.g.cat.Clock().Now()
 	wanted := c.src.longerLocks(c.o.ID(), c.o.State(), now, now.Add(st.LongestLock()))
-	if len(wanted) == 0 || !c.canLock() {
+	if len(wanted) == 0 {
 		return nil
 	}
 	if err := c.o.Volume().Settled(ctx); err != nil {

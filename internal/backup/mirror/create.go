@@ -233,7 +233,7 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 		}
 		m.Media = append(m.Media, rec.ID)
 		out.Media = append(out.Media, &atollv1.MirrorMedium{
-			Layout: layoutMessage(ingest.LayoutOf(g.cat, rec)), Owner: rec.Owner, Description: s.Description, Cache: s.Cache, Properties: s.Properties,
+			Layout: layoutMessage(ingest.LayoutOf(rec)), Owner: rec.Owner, Description: s.Description, Cache: s.Cache, Properties: s.Properties,
 			Encrypted: s.Encrypted, Settings: string(encoded), OwnerAccount: account,
 		})
 	}

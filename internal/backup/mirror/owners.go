@@ -42,9 +42,6 @@ func (g *Manager) ensureOwner(ctx context.Context, o catalog.MirrorOwner) (catal
 		if u.SignOn, err = catalog.ParseAccount(o.Account); err != nil {
 			return u, err
 		}
-		if err := g.cat.State().RequireLevel(catalog.LevelSignOn, "single sign-on", atoll.ErrUnsupported); err != nil {
-			return u, err
-		}
 		u.Strict, u.SignOn.Suspended = true, "the user has not signed in since the promotion"
 	}
 	u, err := g.opts.Control.EnsureUser(ctx, u)

@@ -217,6 +217,10 @@ func (p *peer) side(ctx context.Context, m catalog.Mirror) (*atollv1.Mirror, err
 	if err != nil {
 		return nil, p.explainMissing(m, err)
 	}
+	if r.Mirrors[0].Revision == "" { // It does not list its snapshots either, so any comparison would be wrong.
+		return nil, api.WithHint(p.named(fmt.Errorf("its release is too old for this cluster's: %w", atoll.ErrVersion)),
+			"upgrade that cluster to "+catalog.MinLevelRelease+" or later")
+	}
 	return r.Mirrors[0], nil
 }
 

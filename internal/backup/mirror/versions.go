@@ -172,8 +172,8 @@ func copyProps(v *atollv1.Version) map[string]string {
 // applyMarks gives the versions that both clusters have the source's names, memos, protection and release.
 // It reports whether it has changed st. It replaces properties, and does not change them in place.
 //
-// A lock becomes a protection only if this cluster cannot lock the copy, because after a promotion nothing would end that.
-func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, canLock bool, st *medium.State) (changed bool) {
+// A lock does not become a protection, because after a promotion nothing would end that.
+func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *medium.State) (changed bool) {
 	names := map[string]bool{}
 	var own []*medium.Version
 	release := st.Release
@@ -190,7 +190,7 @@ func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, canLock b
 		changed = changed || v.Name != theirs.Name || v.Memo != theirs.Memo
 		v.Name, v.Memo, names[theirs.Name] = theirs.Name, theirs.Memo, true
 		changed = setProp(v, propShared, tenure) || changed
-		changed = followProtection(v, theirs.Protected && (!theirs.OnlyLocked || !canLock)) || changed
+		changed = followProtection(v, theirs.Protected && !theirs.OnlyLocked) || changed
 		if theirs.Release {
 			st.Release = v.Number
 		}

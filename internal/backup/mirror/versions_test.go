@@ -74,20 +74,18 @@ func lockedAtSource(until time.Time) (sourceVersions, medium.State) {
 
 func TestLockDoesNotBecomeProtection(t *testing.T) {
 	src, st := lockedAtSource(time.Now().Add(time.Hour))
-	protects := func(canLock bool) bool {
-		src.applyMarks("tenure", 1, canLock, &st)
+	protects := func() bool {
+		src.applyMarks("tenure", 1, &st)
 		return st.Versions[0].Flags&medium.FlagProtected != 0
 	}
-	if protects(true) {
+	if protects() {
 		t.Error("a copy that can be locked is protected")
 	}
-	if !protects(false) {
-		t.Error("a copy that cannot be locked is not protected")
-	}
-	if protects(true) {
+	followProtection(&st.Versions[0], true) // A cluster below level 8 did so.
+	if protects() {
 		t.Error("the protection that stood in for a lock outlasts an upgrade")
 	}
-	if src["origin"].OnlyLocked = false; !protects(true) {
+	if src["origin"].OnlyLocked = false; !protects() {
 		t.Error("the protection of a locked version does not arrive")
 	}
 }

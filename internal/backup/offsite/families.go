@@ -40,7 +40,7 @@ func NewFamilies(store *Store, cat *catalog.Catalog, copies []Copy) *Families {
 	}
 	for _, c := range copies {
 		family := remote.FamilyKey(c.ID)
-		if c.Origin != "" && sizes[family] > 1 && cat.State().Cluster.Level >= catalog.LevelSharedClones {
+		if c.Origin != "" && sizes[family] > 1 {
 			f.shared[family] = true
 		}
 	}

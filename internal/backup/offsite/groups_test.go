@@ -9,7 +9,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
 // storeOf lists a store with successive groups of the rule "r". Each is written HOUR:MEDIA, with a letter
@@ -203,11 +202,5 @@ func TestRuleRetries(t *testing.T) {
 		if got := len(dueRules(st, now)) > 0; got != c.want {
 			t.Errorf("%s: due is %v", c.name, got)
 		}
-	}
-}
-
-func TestNoGroupsWithOlderServers(t *testing.T) {
-	if g := mediaset.CopyGroup(catalog.Cluster{Level: catalog.LevelRules - 1}, "r", 2, nil); g.ID != "" {
-		t.Errorf("got the group %+v", g)
 	}
 }

@@ -83,16 +83,6 @@ func TestNoLocksUnderWrongClocks(t *testing.T) {
 	}
 }
 
-func TestRuleLocksNeedTheirLevel(t *testing.T) {
-	rule, st := catalog.RemoteRule{Name: "r", Keep: "daily=1"}, &catalog.State{}
-	rule.Lock = time.Hour
-	for level, want := range map[int]error{7: atoll.ErrVersion, 8: nil} {
-		if st.Cluster.Level = level; !errors.Is(st.CheckRule(rule), want) {
-			t.Errorf("at level %d: %v", level, st.CheckRule(rule))
-		}
-	}
-}
-
 func TestLocksMarkVersions(t *testing.T) {
 	locked := func(number uint64, until, schedule string) medium.Version {
 		props := map[string]string{medium.PropLock: "2026-01-01T00:00:00Z " + until + "T00:00:00Z", propSchedule: schedule}
@@ -147,7 +137,7 @@ func TestCanceledLockingStaysDue(t *testing.T) {
 	cat, err := catalog.Open(ctx, memory.Client("a"), log)
 	ok(nil, err)
 	defer cat.Close()
-	ok(cat.Init(ctx, catalog.Cluster{Level: catalog.LevelRemoteLocks}))
+	ok(cat.Init(ctx, catalog.Cluster{Level: catalog.Level}))
 	ok(cat.AddRemote(ctx, catalog.Remote{Name: "vault", Kind: catalog.RemoteS3}))
 	rule := catalog.RemoteRule{Name: "r", Remote: "vault", Keep: "daily=1"}
 	rule.Lock = time.Hour

@@ -165,7 +165,7 @@ func changeDuringSnapshot(t *testing.T, changes int, split bool) {
 				t.Errorf("medium %d has got %v, and keeps %v: %v", i, v, list, err)
 			}
 		}
-		group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(media), versions)
+		group := mediaset.CopyGroup("all", len(media), versions)
 		if events := s.splitEvents(); group.ID == "" || (len(events) > 0) != split {
 			t.Errorf("group %+v, events %q", group, events)
 		}
@@ -195,7 +195,7 @@ func TestLargeSnapshotWithFailingMedium(t *testing.T) {
 		}
 		versions, errs := s.Control().(offsite.Control).SnapshotAvailable(t.Context(), media, "for a test", nil)
 		s.ok(nil, errors.Join(errs[1:]...))
-		group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(media), versions)
+		group := mediaset.CopyGroup("all", len(media), versions)
 		if events := s.splitEvents(); errs[0] == nil || group.ID == "" || len(events) > 0 {
 			t.Errorf("group %+v, events %q, error %v", group, events, errs[0])
 		}
@@ -209,7 +209,7 @@ func TestLargeSnapshotOfSeveralInstants(t *testing.T) {
 		defer release()
 		versions, errs := s.snapshot(t.Context(), append(names, names[0])) // One call cannot name a medium twice.
 		s.ok(nil, errors.Join(errs...))
-		if group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(versions), versions); group.ID != "" {
+		if group := mediaset.CopyGroup("all", len(versions), versions); group.ID != "" {
 			t.Errorf("they form the group %+v", group)
 		}
 	})

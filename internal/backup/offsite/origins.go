@@ -27,7 +27,7 @@ func (r *Runner) copyOrigins(ctx context.Context, store *Store, j *job, src *sou
 // copyOrigin sets src.origin to a hidden copy of the version that src was cloned from, which it makes if necessary.
 func (r *Runner) copyOrigin(ctx context.Context, store *Store, j *job, src *source) error {
 	cluster := r.cat.State().Cluster
-	if !src.pages.HasParent() || cluster.Level < catalog.LevelSharedClones {
+	if !src.pages.HasParent() {
 		return nil
 	}
 	name := sourceName(cluster.ID, src.id)

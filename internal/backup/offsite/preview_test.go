@@ -17,7 +17,6 @@ import (
 // setRule gives the vault's media to a rule.
 func (v *vault) setRule(rule catalog.RemoteRule) {
 	ctx := v.t.Context()
-	v.ok(nil, v.cat.RaiseLevel(ctx, catalog.LevelRuleOptions))
 	v.ok(nil, v.cat.RemoveRemoteRule(ctx, rule.Name))
 	v.ok(v.cat.AddRemoteRule(ctx, rule))
 	v.ok(nil, AssignRules(ctx, v.cat))

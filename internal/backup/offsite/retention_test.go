@@ -66,7 +66,7 @@ func newVault(t *testing.T, names ...string) *vault {
 	v := &vault{Runner: &Runner{cat: cat, opts: Options{Log: log}}, t: t, media: map[string]catalog.Medium{}}
 	v.ok(nil, err)
 	t.Cleanup(func() { cat.Close() })
-	v.ok(cat.Init(ctx, catalog.Cluster{Level: catalog.LevelRules}))
+	v.ok(cat.Init(ctx, catalog.Cluster{Level: catalog.Level}))
 	v.remote = catalog.Remote{Name: "vault", Kind: catalog.RemoteDirectory, Address: filepath.Join(t.TempDir(), "store")}
 	v.ok(cat.AddRemote(ctx, v.remote))
 	v.store, err = Create(ctx, v.remote)

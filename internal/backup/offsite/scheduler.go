@@ -247,7 +247,7 @@ func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failu
 	}
 	begun := r.cat.Clock().Now().UTC()
 	versions, errs := r.opts.Control.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
-	group := mediaset.CopyGroup(st.Cluster, rule.Name, size, versions)
+	group := mediaset.CopyGroup(rule.Name, size, versions)
 	if group.ID == "" {
 		failure = errors.New("its media could not take versions at one instant, and are copied separately; split the rule")
 	}
@@ -298,10 +298,6 @@ func copyingNow(st *catalog.State, counts func(catalog.RemoteJob) bool) map[cata
 // FollowerVersion returns the version to copy of a medium that follows another cluster. Given the
 // same state, the versions of a mirror's media are of one instant.
 func FollowerVersion(st *catalog.State, rec catalog.Medium) (uint64, error) {
-	// An older primary would delete the version during its copy.
-	if err := st.RequireLevel(catalog.LevelRules, fmt.Sprintf("a copy of the follower %q", rec.Name), atoll.ErrVersion); err != nil {
-		return 0, err
-	}
 	m := st.Mirrors[settings.Mirror.Of(rec)]
 	number := m.VersionOf(m.Current(), rec.ID)
 	if number == 0 || m.Role != catalog.MirrorFollower {

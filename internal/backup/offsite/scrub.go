@@ -11,12 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// startScrubs adds a verification for each store whose scrub is due. An older server would drop the
-// schedule from a remote's record, so there are none below LevelRules.
+// startScrubs adds a verification for each store whose scrub is due.
 func (r *Runner) startScrubs(ctx context.Context, st *catalog.State, now time.Time) error {
-	if st.Cluster.Level < catalog.LevelRules {
-		return nil
-	}
 	running := map[string]bool{}
 	for _, j := range st.RemoteJobs.All() {
 		if j.Scrub != nil && j.Active() {

@@ -3,7 +3,6 @@ package pki
 import (
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 )
 
@@ -41,12 +40,4 @@ func nameFault(name string) string {
 		}
 	}
 	return ""
-}
-
-// WithoutLongNames returns the hosts that a CA of release 0.4.0 or older signs. Such a CA refuses a whole
-// request that has a name of over 64 characters.
-func WithoutLongNames(hosts []string) []string {
-	return slices.DeleteFunc(slices.Clone(hosts), func(h string) bool {
-		return net.ParseIP(h) == nil && !plain(strings.TrimPrefix(h, "*."))
-	})
 }

@@ -2,7 +2,6 @@ package pki
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
@@ -26,12 +25,5 @@ func TestHostNames(t *testing.T) {
 		if fault != "" && (!errors.Is(err, atoll.ErrInvalid) || !strings.Contains(err.Error(), fault)) {
 			t.Errorf("%q: got %v, want an error with %q", host, err, fault)
 		}
-	}
-}
-
-func TestWithoutLongNames(t *testing.T) {
-	short := []string{"::1", "localhost", chartName[1:], "*." + chartName[1:]}
-	if got := WithoutLongNames(append([]string{chartName, "*." + chartName}, short...)); !slices.Equal(got, short) {
-		t.Errorf("got %v, want %v", got, short)
 	}
 }

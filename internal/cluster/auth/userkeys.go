@@ -18,8 +18,8 @@ import (
 
 // BindKeys replaces the keys in a volume's addresses by keys that last only as long as the caller's grant. The primary
 // cannot issue those, because a forwarded call does not name its user. Root's token and names without a record keep
-// plain keys, and so does every owner while some server does not support bound keys. A grantee never gets a plain key,
-// and gets the server's socket, whose clients may do everything, only if there is no other address.
+// plain keys. A grantee never gets a plain key, and gets the server's socket, whose clients may do everything,
+// only if there is no other address.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
 	if err := l.addLoopbackKeys(ctx, who, v); err != nil {
 		return err
@@ -31,7 +31,7 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 	for i, address := range v.Urls {
 		at := strings.LastIndex(address, "@@") + len("@@")
 		hasKey := at >= len("@@") && IsKey(address[at:])
-		if !hasKey || owns && !l.allServersBindKeys() {
+		if !hasKey {
 			continue
 		}
 		stamp, err := l.callersStamp(ctx, who)
@@ -92,15 +92,6 @@ func (l *Service) loadKeys(ctx context.Context) error {
 		return nil
 	}
 	return l.Keys.Load(ctx, l.cat)
-}
-
-func (l *Service) allServersBindKeys() bool {
-	for _, p := range l.cat.State().Processes {
-		if p.API != "" && !p.BindsKeys {
-			return false
-		}
-	}
-	return true
 }
 
 // callersStamp returns the stamp for a caller's keys, or "". Curve's gateway passes only a name.

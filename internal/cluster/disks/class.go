@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -75,12 +74,4 @@ func deviceClass(dir string, depth int) string {
 	}
 	text, _ := os.ReadFile(filepath.Join(dir, "queue", "rotational")) // Without the file the class is unknown.
 	return map[string]string{"0": classSSD, "1": classHDD}[strings.TrimSpace(string(text))]
-}
-
-// keepDetected records a node's detected class again after an older server has dropped it.
-func (d *Set) keepDetected(ctx context.Context, k *Disk) error {
-	if n, known := d.cat.State().Nodes[k.Record.ID]; !known || n.Detected == k.Record.Detected || d.removed(n.ID) {
-		return nil
-	}
-	return d.cat.SetNodeDetected(ctx, k.Record.ID, k.Record.Detected)
 }

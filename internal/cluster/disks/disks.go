@@ -464,10 +464,7 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	if h := d.healer(); h != nil {
 		h.Report(k.Record.ID, &r)
 	}
-	if err := d.cat.ReportNode(ctx, d.session(), k.Record.ID, r); err != nil {
-		return err
-	}
-	return d.keepDetected(ctx, k)
+	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, r)
 }
 
 // nodePace tracks a node's recent latency and load.

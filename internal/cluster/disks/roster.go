@@ -111,7 +111,7 @@ func (r roster) write(fs host.FS) error {
 // updateRosters begins to write the rosters that are out of date. The next call retries those that fail.
 func (d *Set) updateRosters() {
 	st := d.cat.State()
-	if st.Restored != nil || st.Cluster.Level < catalog.LevelRoster {
+	if st.Restored != nil {
 		return
 	}
 	now := roster{}

@@ -47,7 +47,7 @@ func ConnOf(ctx context.Context) ConnID {
 func TrackConn(r *http.Request) *http.Request {
 	id := uint64(ConnOf(r.Context()))
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && pki.IsServer(r.TLS.PeerCertificates[0]) {
-		id, _ = strconv.ParseUint(r.Header.Get(headerConn), 16, 64) // An older release sends none.
+		id, _ = strconv.ParseUint(r.Header.Get(headerConn), 16, 64) // Without the header, the connection is unknown.
 	}
 	r = r.WithContext(context.WithValue(r.Context(), connIDKey{}, ConnID(id)))
 	r.Header = r.Header.Clone()

@@ -30,14 +30,14 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 	defer t.Stop()
 	var noted, tried *pki.Member
 	heeded, told := int64(-1), int64(-1) // revisions of the authorities
-	said, seenLevel := "", 0
+	said := ""
 	generation := s.cat.State().Generation
 	for {
-		changed, a, level := s.cat.Changed(), s.cat.State().Authorities, s.cat.State().Cluster.Level
+		changed, a := s.cat.Changed(), s.cat.State().Authorities
 		if now := s.cat.State().Generation; now != generation { // The restored record may have a token that was replaced.
 			generation, noted, heeded = now, nil, -1
 		}
-		if a.Rev == heeded && level == seenLevel {
+		if a.Rev == heeded {
 			select {
 			case <-ctx.Done():
 				return
@@ -50,14 +50,13 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 			}
 		}
 		t.Reset(every)
-		seenLevel = level
 		soon := func(what string, err error) {
 			if ctx.Err() == nil {
 				s.log.Warn(what+"; retrying", "ends", s.home.Identity.Member().Expires(), "err", err)
 				t.Reset(min(every, time.Minute))
 			}
 		}
-		if m := s.home.Identity.Member(); m.Due(s.cfg.now()) || !m.Names(append(s.cfg.requiredNames(), s.cfg.wildcards(level)...)) {
+		if m := s.home.Identity.Member(); m.Due(s.cfg.now()) || !m.Names(append(s.cfg.requiredNames(), s.cfg.wildcards()...)) {
 			if err := s.renewCertificate(ctx, m); err != nil {
 				soon("certificate not renewed", err)
 			}
@@ -93,20 +92,17 @@ func (s *Membership) renewCertificate(ctx context.Context, m *pki.Member) error 
 		return err
 	}
 	by := cmp.Or(s.cat.State().Authorities.Signing.Hash, m.CAHash())
-	wildcards := s.cfg.wildcards(s.cat.State().Cluster.Level)
-	hosts := append(s.cfg.names(), wildcards...)
+	hosts := append(s.cfg.names(), s.cfg.wildcards()...)
 	var cert, from []byte
 	if ca := s.home.Authority(); ca != nil {
 		from = ca.CertPEM()
 		cert, err = ca.IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: hosts, From: s.validFrom()}, s.home.Identity.Now())
 	} else {
 		var r *atollv1.RenewCertificateResponse
-		r, err = requestRenewal(m, by, append(s.cfg.requiredNames(), wildcards...), hosts, func(hosts []string) (*atollv1.RenewCertificateResponse, error) {
-			return viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: hosts},
-				func(c *api.Client) Method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
-					return c.Members.RenewCertificate
-				})
-		})
+		r, err = viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: hosts},
+			func(c *api.Client) Method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
+				return c.Members.RenewCertificate
+			})
 		cert, from = r.GetCertificate(), r.GetCa()
 	}
 	if err != nil {

@@ -3,8 +3,6 @@ package member
 import (
 	"slices"
 	"testing"
-
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
 func TestRequiredNames(t *testing.T) {
@@ -17,13 +15,9 @@ func TestRequiredNames(t *testing.T) {
 	}
 }
 
-// A controller of release 0.2.0 refuses to sign a wildcard, so asking for one would stop joins and renewals.
-func TestWildcardsWaitForTheLevel(t *testing.T) {
+func TestNamesOfS3Domains(t *testing.T) {
 	c := Config{S3Domains: []string{"s3.example.com", "s3"}}
-	if got := append(c.requiredNames(), c.wildcards(catalog.LevelS3-1)...); !slices.Equal(got, c.S3Domains) {
-		t.Errorf("below the level: %v", got)
-	}
-	if got := c.wildcards(catalog.LevelS3); !slices.Equal(got, []string{"*.s3.example.com"}) {
-		t.Errorf("at the level: %v", got)
+	if got := append(c.requiredNames(), c.wildcards()...); !slices.Equal(got, []string{"s3.example.com", "s3", "*.s3.example.com"}) {
+		t.Errorf("the names are %v", got)
 	}
 }

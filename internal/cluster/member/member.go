@@ -23,7 +23,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/pki"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
@@ -344,10 +343,8 @@ func (h *Home) join(ctx context.Context, cfg *Config) error {
 	if cfg.has(ControllerRole) && len(cfg.Etcd) == 0 {
 		peer = peerURL(cfg)
 	}
-	resp, err := requestCertificate(cfg.names(), func(hosts []string) (*atollv1.JoinResponse, error) {
-		return c.Cluster.Join(ctx, &atollv1.JoinRequest{
-			Token: cfg.Token, Csr: req.PEM(), Roles: cfg.Roles, PeerUrl: peer, Name: cfg.Host, Hosts: hosts,
-		})
+	resp, err := c.Cluster.Join(ctx, &atollv1.JoinRequest{
+		Token: cfg.Token, Csr: req.PEM(), Roles: cfg.Roles, PeerUrl: peer, Name: cfg.Host, Hosts: cfg.names(),
 	})
 	if err != nil {
 		return fmt.Errorf("join the cluster at %s: %w", cfg.Join, err)
@@ -442,10 +439,10 @@ func (c *Config) clientNames() []string {
 	return slices.Concat([]string{c.Advertise, c.ClientAdvertise, c.RedisHost, c.S3Host}, c.SharedNames, c.S3Domains, []string{apiHost, nbdHost})
 }
 
-// wildcards are the names of buckets as hosts. There are none below the format level from which every controller signs them.
-func (c *Config) wildcards(level int) (names []string) {
+// wildcards are the names of buckets as hosts.
+func (c *Config) wildcards() (names []string) {
 	for _, domain := range c.S3Domains {
-		if level >= catalog.LevelS3 && pki.IsWildcard("*."+domain) {
+		if pki.IsWildcard("*." + domain) {
 			names = append(names, "*."+domain)
 		}
 	}

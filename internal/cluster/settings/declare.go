@@ -34,9 +34,6 @@ type rules struct {
 	mutable   mutability
 	inherited bool // Clones inherit the setting.
 	access    access
-
-	level int    // level is the format level that any value but zero needs, because older servers would ignore it.
-	what  string // what names the setting in the messages about its level.
 }
 
 func (r rules) appliesTo(m *catalog.Medium) bool { return r.only == "" || r.only == m.Kind }
@@ -93,9 +90,6 @@ type declaration interface {
 	change(m *catalog.Medium, old, s *Settings) error
 	// parse sets its field of s from the text of a property.
 	parse(text string, s *Settings)
-	// isSet reports whether its field of s is not zero, and reset makes it zero.
-	isSet(s *Settings) bool
-	reset(s *Settings)
 }
 
 type typed[T comparable] struct {
@@ -170,14 +164,4 @@ func (d *typed[T]) store(m *catalog.Medium, s *Settings, v T) error {
 
 func (d *typed[T]) parse(text string, s *Settings) {
 	*d.field(s) = d.codec.load(&catalog.Medium{Props: map[string]string{d.key: text}}, d.key)
-}
-
-func (d *typed[T]) isSet(s *Settings) bool {
-	var zero T
-	return *d.field(s) != zero
-}
-
-func (d *typed[T]) reset(s *Settings) {
-	var zero T
-	*d.field(s) = zero
 }

@@ -19,12 +19,6 @@ func (s *Settings) Fit(name string, st *catalog.State) (notes []string) {
 	if s.Classes.ColdClass == "" {
 		s.Classes.ColdAfter = 0
 	}
-	for _, d := range declarations() {
-		if r := d.declared(); d.isSet(s) && st.Cluster.Level < r.level {
-			d.reset(s)
-			note("loses a setting here: %s needs format level %d, and the cluster has %d", r.what, r.level, st.Cluster.Level)
-		}
-	}
 	// The classes go together, because one of them alone could get all the data although it was meant for a part.
 	if err := checkSupply(st, s.Redundancy, s.Classes); err != nil {
 		s.Classes = catalog.Classes{}

@@ -8,11 +8,10 @@ import (
 
 // A copy or mirror with a minimum of three can be created in any cluster.
 func TestMinimumFitsAnotherCluster(t *testing.T) {
-	const level = catalog.LevelMinReplicas
-	for _, c := range []struct{ replicas, level, want int }{{3, level, 3}, {2, level, 2}, {3, level - 1, 0}} {
+	for _, c := range []struct{ replicas, want int }{{3, 3}, {2, 2}} {
 		s := Portable{MinReplicas: 3}.Settings()
 		s.Redundancy.Replicas = c.replicas
-		lowered := len(s.Fit("m", clusterAt(c.level))) > 0
+		lowered := len(s.Fit("m", twoClasses())) > 0
 		got := Of(created(t, catalog.KindVolume, s, nil)).MinReplicas
 		if got != c.want || lowered != (c.want != 3) {
 			t.Errorf("%+v: got %d, lowered %v", c, got, lowered)

@@ -78,19 +78,19 @@ func declarations() []declaration {
 			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
 			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
 		}),
-		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true, level: catalog.LevelMinReplicas, what: "min-replicas"}, value[int]{
+		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true}, value[int]{
 			field: func(s *Settings) *int { return &s.MinReplicas }, codec: encoded(parseCount, strconv.Itoa), check: CheckMinReplicas,
 		}),
-		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true, level: catalog.LevelExclusive, what: "an exclusive volume"}, value[bool]{
+		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true}, value[bool]{
 			field: func(s *Settings) *bool { return &s.Exclusive }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
 		// The caller checks that the cluster has the classes.
-		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelClasses, what: "a disk class"}, value[catalog.Classes]{
+		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{
 			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
 			check: checkClasses,
 		}),
 		// The caller checks that the kind and the redundancy allow it.
-		declare(rules{key: "compress", access: inPolicy, mutable: anytime, inherited: true, level: catalog.LevelCompression, what: "compression"}, value[bool]{
+		declare(rules{key: "compress", access: inPolicy, mutable: anytime, inherited: true}, value[bool]{
 			field: func(s *Settings) *bool { return &s.Compress }, codec: codec[bool]{loadCompress, storeCompress},
 		}),
 		declare(rules{key: reserved + "limits", mutable: anytime}, value[qos.Limits]{
@@ -105,13 +105,13 @@ func declarations() []declaration {
 			check: func(s string) error { _, err := ParseSchedule(s); return err },
 		}),
 		// The caller checks the cluster's cap.
-		declare(rules{key: reserved + "schedule-lock", mutable: anytime, level: catalog.LevelLockedVersions, what: "a lock"}, value[time.Duration]{
+		declare(rules{key: reserved + "schedule-lock", mutable: anytime}, value[time.Duration]{
 			field: func(s *Settings) *time.Duration { return &s.ScheduleLock }, codec: encoded(parseLength, time.Duration.String), check: checkLength,
 		}),
 		declare(rules{key: reserved + "skip-unchanged", mutable: anytime}, value[bool]{
 			field: func(s *Settings) *bool { return &s.SkipUnchanged }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
-		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty, level: catalog.LevelS3, what: "a bucket"}, value[string]{
+		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty}, value[string]{
 			field: func(s *Settings) *string { return &s.Bucket }, codec: text[string](), check: checkBucket,
 		}),
 	}

@@ -20,7 +20,6 @@ type sample struct {
 	only                 catalog.MediumKind
 	inherited            bool
 	mutable              mutability
-	level                int // level is the lowest format level that allows good.
 }
 
 func samples() map[string]sample {
@@ -33,18 +32,18 @@ func samples() map[string]sample {
 		"redundancy": {byDefault: Settings{Redundancy: catalog.Policy{Replicas: 3}}, good: Settings{Redundancy: catalog.Policy{Replicas: 3, Data: 4, Parity: 2}},
 			bad: Settings{Redundancy: catalog.Policy{Replicas: 6}}, inherited: true, mutable: anytime},
 		"classes": {good: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "hdd", ColdAfter: time.Hour}},
-			bad: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "ssd"}}, inherited: true, mutable: anytime, level: 6},
-		"compress": {good: Settings{Compress: true}, inherited: true, mutable: anytime, level: 8},
+			bad: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "ssd"}}, inherited: true, mutable: anytime},
+		"compress": {good: Settings{Compress: true}, inherited: true, mutable: anytime},
 		"atoll.limits": {good: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: 100, Burst: 200, Length: 3 * time.Second}}},
 			bad: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: -1}}}, stored: `{"iops_total":{"rate":100,"burst":200,"length":3}}`, mutable: anytime},
 		"atoll.quota":          {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},
 		"atoll.schedule":       {good: Settings{Schedule: "daily=7"}, bad: Settings{Schedule: "dayly=7"}, stored: "daily=7", mutable: anytime},
-		"atoll.min-replicas":   {good: Settings{MinReplicas: 2}, bad: Settings{MinReplicas: 4}, stored: "2", inherited: true, mutable: anytime, level: 7},
-		"atoll.schedule-lock":  {good: Settings{ScheduleLock: time.Hour}, bad: Settings{ScheduleLock: -time.Hour}, stored: "1h0m0s", mutable: anytime, level: 8},
+		"atoll.min-replicas":   {good: Settings{MinReplicas: 2}, bad: Settings{MinReplicas: 4}, stored: "2", inherited: true, mutable: anytime},
+		"atoll.schedule-lock":  {good: Settings{ScheduleLock: time.Hour}, bad: Settings{ScheduleLock: -time.Hour}, stored: "1h0m0s", mutable: anytime},
 		"atoll.skip-unchanged": {good: Settings{SkipUnchanged: true}, stored: "true", mutable: anytime},
-		"atoll.exclusive":      {good: Settings{Exclusive: true}, stored: "true", only: catalog.KindVolume, inherited: true, mutable: anytime, level: 7},
+		"atoll.exclusive":      {good: Settings{Exclusive: true}, stored: "true", only: catalog.KindVolume, inherited: true, mutable: anytime},
 		"atoll.bucket": {good: Settings{Bucket: "true"}, bad: Settings{Bucket: "yes"},
-			stored: "true", only: catalog.KindFS, inherited: true, mutable: anytime, level: 6},
+			stored: "true", only: catalog.KindFS, inherited: true, mutable: anytime},
 	}
 }
 

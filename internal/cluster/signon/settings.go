@@ -47,7 +47,7 @@ func (s *Service) GetIdentityProvider(context.Context, *atollv1.GetIdentityProvi
 // times can be changed while the provider is down.
 func (s *Service) SetIdentityProvider(ctx context.Context, r *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
 	p, secret := recordOf(r.Provider), r.ClientSecret
-	err := cmp.Or(s.cat.State().RequireLevel(catalog.LevelSignOn, "single sign-on", atoll.ErrUnsupported), validate(p))
+	err := validate(p)
 	switch {
 	case err != nil:
 	case secret == "":

@@ -28,7 +28,7 @@ import (
 //	server: parked, ticket   all answers were sent; it may have a checkpoint, in case it is refused
 //
 // The process ID of INIT, which kernels leave zero, carries two options of the mount: bit 30 is nfs_export, and
-// bit 31 is gmt_versions. Tickets keep INIT, and servers of 0.4.0 ignore the bits.
+// bit 31 is gmt_versions. Tickets keep INIT.
 //
 // A mount that has the lease keeps it when its file system moves away. It then also uses these messages:
 //

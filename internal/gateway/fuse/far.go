@@ -406,7 +406,6 @@ func (r *relay) answer() {
 			return nil
 		}
 		if !isClosed(r.begun) { // The first answer is that to INIT.
-			allowWholeWrites(p)
 			close(r.begun)
 		}
 		// The kernel refuses answers to requests that were interrupted, and news of what it

@@ -119,7 +119,7 @@ func TestRequestsWaitForTheirWindows(t *testing.T) {
 func TestMountsWorkWithoutMemory(t *testing.T) {
 	pool := budget.New(budget.MinMemory)
 	pool.Share(budget.MountRequests).Resize(1)
-	f, near := mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Budget: pool})
+	f, near := mountedWith(t, newVolume(t), fs.Options{ReadLeases: true}, Options{Budget: pool})
 	dirs := []string{near.Dir(), farWith(t, f, Options{Budget: pool}).Dir()}
 	var wg sync.WaitGroup
 	for i := range 24 {
@@ -140,7 +140,7 @@ func TestKernelDropsNodesBeyondTheirShare(t *testing.T) {
 	tiertest.Standard(t)
 	pool, usage := budget.New(budget.MinMemory), new(Usage)
 	pool.Share(budget.MountNodes).Resize(1)
-	_, m := mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Budget: pool, Usage: usage})
+	_, m := mountedWith(t, newVolume(t), fs.Options{ReadLeases: true}, Options{Budget: pool, Usage: usage})
 	if binary.NativeEndian.Uint32(usage.responder.Load().init[requestHeader+4:]) < pruneMinor {
 		t.Skip("needs Linux 6.18")
 	}

@@ -313,7 +313,7 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		mo.ExtraCapabilities |= gofuse.CAP_READDIRPLUS_AUTO // Each entry's attributes cost two read leases.
 		mo.EnableLocks = true
 	}
-	if asks && o.RemoteUser != nil { // The screen refuses the request, also in older releases.
+	if asks && o.RemoteUser != nil { // The screen refuses the request.
 		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS
 	}
 	if o.far { // a long message would hold up those behind it

@@ -11,7 +11,7 @@ import (
 
 // FUSE limits a request to a number of the mounting kernel's pages, and that kernel splits appends at their borders.
 // A relay's kernel may have other pages than the primary's, so the relay reports their size as the node of its
-// INIT. Kernels leave that field zero, and older primaries ignore it.
+// INIT. Kernels leave that field zero.
 
 const (
 	nodeAt     = int(unsafe.Offsetof(gofuse.InHeader{}.NodeId))
@@ -40,12 +40,5 @@ func pageSizeOf(init []byte) int {
 func setMaxPages(answer []byte, pages int) {
 	if len(answer) >= maxPagesAt+2 {
 		binary.NativeEndian.PutUint16(answer[maxPagesAt:], uint16(pages))
-	}
-}
-
-// allowWholeWrites corrects the answer to INIT of an older primary, which has counted in its own, larger pages.
-func allowWholeWrites(answer []byte) {
-	if len(answer) >= maxPagesAt+2 {
-		setMaxPages(answer, max(int(binary.NativeEndian.Uint16(answer[maxPagesAt:])), farWrite/os.Getpagesize()))
 	}
 }

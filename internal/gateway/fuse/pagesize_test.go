@@ -60,23 +60,13 @@ func TestPrimaryCountsInPagesOfRelay(t *testing.T) {
 	}
 }
 
-// olderPrimaryConn is a relay's connection to a primary that has pages of 64 KiB and ignores the relay's.
-type olderPrimaryConn struct {
+// countingConn is a relay's connection that notes its page size and counts its writes.
+type countingConn struct {
 	net.Conn
-	answered         bool
 	reported, writes atomic.Int64
 }
 
-func (c *olderPrimaryConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if !c.answered {
-		c.answered = true
-		setMaxPages(p[:n], farWrite/(64<<10))
-	}
-	return n, err
-}
-
-func (c *olderPrimaryConn) Write(p []byte) (int, error) {
+func (c *countingConn) Write(p []byte) (int, error) {
 	switch opcode(p) {
 	case opInit:
 		c.reported.Store(int64(binary.NativeEndian.Uint64(p[nodeAt:])))
@@ -96,7 +86,7 @@ func TestRelayKeepsAppendsWhole(t *testing.T) {
 	accepted, err := l.Accept()
 	no(t, err)
 	serveOn(t, f, accepted)
-	conn := &olderPrimaryConn{Conn: dialed}
+	conn := &countingConn{Conn: dialed}
 	m, err := Relay(conn, t.TempDir(), Options{Name: "far"})
 	no(t, err)
 	defer func() { no(t, m.Abort()) }()

@@ -45,7 +45,7 @@ func newPrimary(t testing.TB) *primary {
 func (p *primary) open() {
 	var err error
 	p.epoch++
-	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: always, Stopping: p.stopping})
+	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: true, Stopping: p.stopping})
 	no(p.t, err)
 }
 

@@ -15,7 +15,7 @@ import (
 
 // Two options prepare a mount for a file server that exports it again. They hold for the life of the mount: a kernel
 // fails the open files of an inode whose generation changes. So they travel in the process ID of the kernel's INIT,
-// which every ticket keeps. No kernel sets these bits, and older primaries ignore them.
+// which every ticket keeps. No kernel sets these bits.
 const (
 	// FlagNFSExport keeps a file handle from naming another file, and makes changes of names and attributes durable at once.
 	// Modes give nobody more than ACLs do.

@@ -30,7 +30,7 @@ func locateAsHole(_ atoll.Ordinal, _, n atoll.BlockNo) (medium.Extent, bool) {
 func replicaOptions(t *testing.T, reads *atomic.Int64) Options {
 	server, client, handle := new(locate.Server), locate.NewClient(nil, slog.New(slog.DiscardHandler)), locate.NewHandle()
 	t.Cleanup(func() { no(t, client.Close()) })
-	reader := client.Reader(catalog.Process{Level: catalog.LevelLocate}, func(context.Context) (net.Conn, error) {
+	reader := client.Reader(catalog.Process{}, func(context.Context) (net.Conn, error) {
 		gateway, primary := net.Pipe()
 		go server.Serve(t.Context(), primary, nil)
 		return gateway, nil

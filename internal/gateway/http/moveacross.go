@@ -131,8 +131,7 @@ func (q *request) removeSource() error {
 	if q.remote == nil {
 		return q.removeUnchanged(q.moving.sum)
 	}
-	// An older release ignores the header, so a condition that is always false stops it, should it have taken over.
-	resp, err := q.callSource(nethttp.MethodDelete, "?moved", nethttp.Header{headerTreeSum: {q.moving.sum}, "If-None-Match": {"*"}})
+	resp, err := q.callSource(nethttp.MethodDelete, "?moved", nethttp.Header{headerTreeSum: {q.moving.sum}})
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,6 @@ import (
 	nethttp "net/http"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/await"
@@ -78,8 +77,7 @@ func (q *request) requestTree() (release func(), err error) {
 	release = func() { _ = resp.Body.Close() } // The copy has read all that it needs.
 	version := resp.Header.Get(headerTree)
 	if version != treeVersion && version != labelledTreeVersion {
-		err = api.WithHint(fmt.Errorf("the primary of %q runs an older release: %w", q.name, atoll.ErrUnsupported),
-			`upgrade it, or give both file systems one primary with "atoll move"`)
+		err = fmt.Errorf("the primary of %q sends a tree of version %.16q: %w", q.name, version, atoll.ErrUnsupported)
 	} else {
 		q.moving = moveTicket{resp.Header.Get(headerTreeSum), resp.Header.Values(headerTreeLock)}
 		q.remote, err = newTreeReader(resp.Body)

@@ -15,7 +15,7 @@ import (
 // The primary of a copy's destination reads the source from its primary in one response.
 //
 //	request   GET /fs/NAME:/PATH?stat with Atoll-Tree: 1; the query may add follow, shallow, move and labels
-//	response  Atoll-Tree: 1, which an older release does not send, or 2 if it has labels; the body is a node
+//	response  Atoll-Tree: 1, or 2 if it has labels; the body is a node
 //
 //	node       inode number (64 bits), mode, links, user, group, device (32 each),
 //	           size, mtime, ctime (64 each); then one of the following, or nothing for a

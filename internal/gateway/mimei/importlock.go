@@ -2,11 +2,9 @@ package mimei
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
@@ -64,12 +62,8 @@ func (s *Service) setLock(ctx context.Context, r *record, on bool) error {
 			q.Flags = 1
 		}
 		_, leave, err := there.open(ctx, q)
-		switch {
-		case err == nil:
+		if err == nil {
 			leave()
-		case errors.Is(err, atoll.ErrInvalid): // The primary does not know opLock.
-			s.log.WarnContext(ctx, "import not protected from mounts and Redis clients: the medium's primary runs an older release", "mid", r.Mid)
-			return nil
 		}
 		return err
 	})

@@ -29,7 +29,7 @@ const (
 	unsized     // may write far more than its arguments
 	looksUp     // its keys count as hits or misses
 	storesFirst // but not the first, which it writes
-	fieldExpiry // see Options.OlderServers
+	fieldExpiry // concerns the expiry of hash fields, and does not run in parallel
 	onData      // works on keys, and runs no script
 	unbounded   // see limitFlags
 	yields      // writes, and answers with a stored value or may change far more than its arguments
@@ -103,8 +103,6 @@ func (c *conn) run(a [][]byte) {
 		c.refuse("ERR Can't execute '" + cmd.name + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
 	case c.monitoring && !allowedToMonitors(cmd):
 		c.refuse("ERR only PING, QUIT and RESET are allowed after MONITOR")
-	case cmd.flags&fieldExpiry != 0 && s.o.OlderServers != nil && s.o.OlderServers():
-		c.refuse("ERR " + db.ErrOlderServers.Error())
 	case c.confined() && cmd.name == "sync":
 		c.refuse("ERR SYNC sends the numbered databases, but this connection is bound to one name; use 'atoll db export'")
 	case c.multi != nil && cmd.flags&notMulti != 0:

@@ -184,16 +184,13 @@ func (c *conn) dump(tx *db.Tx, a [][]byte) {
 // unpackAny reads a payload of either format, and answers if it is refused: put is nil then.
 func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
 	if kind, put = unpack(c.db.DB.Split(), p, tx.Hold); put != nil {
-		if hasFieldExpiry(p) && !c.succeeded(tx.MayExpireFields()) {
-			return kind, nil
-		}
 		return kind, put
 	}
 	const bytesPerStep = 16
 	var size int64
 	var err error
 	split := c.db.DB.Split()
-	tx.Compute(len(p)/bytesPerStep, func() { kind, size, put, err = unpackRedis(split, tx.MayExpireFields(), p, tx.Hold) })
+	tx.Compute(len(p)/bytesPerStep, func() { kind, size, put, err = unpackRedis(split, p, tx.Hold) })
 	if err != nil {
 		c.fail(payloadError(err))
 	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted
@@ -313,9 +310,6 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		replace: replace, share: c.mem.share}
 	if k.kind == db.None {
 		c.int(0)
-		return
-	}
-	if k.kind == db.Hash && tx.FirstFieldExpiry(from) != 0 && !c.succeeded(tx.MayExpireFields()) { // as after a restore of the catalog
 		return
 	}
 	if !tx.Large(from) {

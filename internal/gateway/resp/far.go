@@ -95,9 +95,6 @@ type far struct {
 	ended   chan struct{} // closed when no more replies come
 	stale   bool          // it is to be left as soon as its requests are answered
 
-	// untracked says that the primary is of an older release and tracks no keys, so none may be cached.
-	untracked bool
-
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
 	request  []byte
@@ -391,9 +388,6 @@ func (c *conn) finishExchange(f *far, a answer) {
 	if f.rest != nil {
 		c.sendInParts(f.rest, 0)
 		f.rest = nil
-	}
-	if f.untracked && f.reads && c.tracker != nil {
-		c.tracker.invalidateAll()
 	}
 	if done > 0 {
 		c.retries = 0

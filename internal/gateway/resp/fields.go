@@ -141,7 +141,7 @@ func expireFields(form timeForm) func(*conn, *db.Tx, [][]byte) {
 			rest = a[4:]
 		}
 		fields := c.fieldList(rest, "ERR Parameter `numFields` should be greater than 0")
-		if fields == nil || !c.succeeded(tx.MayExpireFields()) {
+		if fields == nil {
 			return
 		}
 		c.array(len(fields))
@@ -235,7 +235,7 @@ func (c *conn) hgetex(tx *db.Tx, a [][]byte) {
 		}
 	}
 	fields := c.fieldList(rest, msgFieldCount)
-	if fields == nil || at != 0 && !c.succeeded(tx.MayExpireFields()) {
+	if fields == nil {
 		return
 	}
 	c.array(len(fields))
@@ -306,8 +306,7 @@ func (c *conn) hsetexArgs(tx *db.Tx, a [][]byte) (o hsetexArgs) {
 
 func (c *conn) hsetex(tx *db.Tx, a [][]byte) {
 	o := c.hsetexArgs(tx, a)
-	valid := o.pairs != nil && c.succeeded(tx.CheckKind(db.Hash, a[1]))
-	if !valid || o.at != 0 && !c.succeeded(tx.MayExpireFields()) {
+	if o.pairs == nil || !c.succeeded(tx.CheckKind(db.Hash, a[1])) {
 		return
 	}
 	for i := 0; (o.fnx || o.fxx) && i < len(o.pairs); i += 2 {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -19,18 +18,17 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// clocked is a server whose db0 has a clock that the test sets, and may have older servers beside it.
+// clocked is a server whose db0 has a clock that the test sets.
 type clocked struct {
 	*ours
-	now   atomic.Int64
-	older atomic.Bool
+	now atomic.Int64
 }
 
 func startClocked(t *testing.T) *clocked {
 	o := &clocked{ours: startOurs(t)}
 	o.now.Store(1_000_000)
 	for _, name := range []string{"db0", "db1"} {
-		d, err := db.OpenMemory(db.Options{Clock: o.now.Load, OlderServers: o.older.Load})
+		d, err := db.OpenMemory(db.Options{Clock: o.now.Load})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,53 +151,6 @@ func TestExpiredFieldsAreAnnounced(t *testing.T) {
 		if have := events.reply(false); have != "[message __keyspace@0__:h "+want+"]" {
 			t.Fatalf("%s, want %s", have, want)
 		}
-	}
-}
-
-func TestNoFieldExpiresBesideOlderServers(t *testing.T) {
-	o, other := startClocked(t), startOurs(t)
-	other.shelf.mu.Lock()
-	other.shelf.split = true
-	other.shelf.mu.Unlock()
-	other.Must("HSETEX", "h", "EX", "100000", "FIELDS", "1", "a", "1")
-	o.Must("HSETEX", "h", "EX", "100000", "FIELDS", "1", "a", "1")
-	payload := o.Text("DUMP", "h")
-	file, err := o.export()
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.Must("HSET", "h", "a", "1")
-	o.older.Store(true)
-	const refusal = "-ERR hash fields can expire only when all servers are upgraded"
-	wantReplies(t, o.Client, strings.ReplaceAll(`
-		HEXPIRE h 5 FIELDS 1 a -> NO
-		HGETEX h EX 5 FIELDS 1 a -> NO
-		HSETEX h EX 5 FIELDS 1 a 2 -> NO
-		HTTL h FIELDS 1 a -> [-1]
-		HSETEX h FIELDS 1 b 2 -> 1`, "NO", refusal))
-	o.Want(refusal, "RESTORE", "h", "0", payload, "REPLACE")
-	o.Want(refusal, "RESTORE", "h", "0", other.Text("DUMP", "h"), "REPLACE")
-	o.Want("[a 1 b 2]", "HGETALL", "h")
-	for _, content := range [][]byte{file, commands("HSET h a 1\nHPEXPIREAT h 5000000000000 FIELDS 1 a")} {
-		d, err := db.OpenMemory(db.Options{OlderServers: o.older.Load})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = o.shelf.server.Import(t.Context(), d, theOnly, oneFile(content))
-		if d.Abort(); err == nil || !strings.Contains(err.Error(), refusal[5:]) {
-			t.Errorf("import of %.20q: %v", content, err)
-		}
-	}
-}
-
-func oneFile(content []byte) resp.Files {
-	return func() (string, io.Reader, error) {
-		if content == nil {
-			return "", nil, io.EOF
-		}
-		r := bytes.NewReader(content)
-		content = nil
-		return "file", r, nil
 	}
 }
 

@@ -242,8 +242,7 @@ func (c *conn) evaluate(reports []report) *survey {
 	return v
 }
 
-// takeReport reads the INFO of a database's primary. A primary of an older release reports only the number of keys, and
-// of all databases that it has open.
+// takeReport reads the INFO of a database's primary.
 func (c *conn) takeReport(v *survey, r report) {
 	u, missing := c.stats(), 1
 	for line := range strings.Lines(r.info) {

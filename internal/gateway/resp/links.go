@@ -235,8 +235,7 @@ func (set *linkSet) serve(ctx context.Context, l *link, f *far) error {
 }
 
 // changes returns the requests that bring the other server up to date. It confirms them by
-// answering the last. A server of an older release refuses those of PUBSUB: it sends the messages,
-// but counts a link as one subscriber.
+// answering the last.
 func (set *linkSet) changes(l *link) (p []byte) {
 	add := func(a ...string) { p = appendRequest(p, words(a...)...) }
 	set.mu.Lock()

@@ -1,7 +1,6 @@
 package resp_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -116,30 +115,6 @@ func TestLinkBreaksDuringAWrite(t *testing.T) {
 	idle.want(":4", "INCR", "n")
 	c.cut()
 	idle.want(":5", "INCR", "n")
-}
-
-func TestOlderPrimaryGetsAConnectionForEachSession(t *testing.T) {
-	c := startCluster(t, 0)
-	ln, peer := c.listen()
-	var wg sync.WaitGroup
-	t.Cleanup(func() { ln.Close(); wg.Wait() })
-	wg.Go(func() {
-		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
-			wg.Go(func() {
-				defer conn.Close()
-				for lines := bufio.NewScanner(conn); lines.Scan(); {
-					io.WriteString(conn, map[string]string{"PING": "+PONG\r\n", "DBSIZE": ":7\r\n"}[lines.Text()])
-				}
-			})
-		}
-	})
-	addr := startGateway(t, peer)
-	for range 3 {
-		dial(t, addr).want(":7", "DBSIZE")
-	}
-	if n := c.connections(); n != 4 {
-		t.Errorf("the gateway made %d connections, want one offer and three sessions", n)
-	}
 }
 
 func TestStreamsCountAsClientsOfThePrimary(t *testing.T) {

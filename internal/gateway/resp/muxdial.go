@@ -10,17 +10,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/mux"
 )
 
 // A gateway forwards the sessions of all its clients to a primary as streams of one link. It offers the
-// link on a connection with the ALPN name atoll-redis/1, in a way that every release can answer:
+// link on a connection with the ALPN name atoll-redis/1:
 //
-//	gateway        {"user":"root","db":"db0","proto":2,"mux":1} LF PING CR LF
-//	primary        +MUX CR LF, and frames of that version from then on
-//	older primary  +PONG CR LF, after which each session gets a connection of its own
+//	gateway  {"user":"root","db":"db0","proto":2,"mux":1} LF PING CR LF
+//	primary  +MUX CR LF, and frames of that version from then on
 //
-// A stream's greeting is the same JSON object without "mux", and with the client's address in "addr" after 0.3.0.
+// A stream's greeting is the same JSON object without "mux", and with the client's address in "addr".
 // Its data are requests and replies in Redis's protocol.
 
 const (
@@ -38,7 +38,7 @@ type muxPool struct {
 	dials map[string]*muxDial // The key is Elsewhere.Server.
 }
 
-// muxDial is an attempt to start a link. Without a link or an error, the server is of an older release.
+// muxDial is an attempt to start a link.
 type muxDial struct {
 	done chan struct{} // done is closed when the other fields are set.
 	link *mux.Link
@@ -56,8 +56,6 @@ func (s *Server) beginSession(ctx context.Context, primary *Elsewhere, g guest) 
 		return nil, fmt.Errorf("connect to the primary: %w", context.Cause(ctx))
 	case d.err != nil:
 		return nil, d.err
-	case d.link == nil:
-		return primary.begin(ctx, g)
 	}
 	stream, err := openStream(ctx, d.link, g)
 	if err != nil {
@@ -108,7 +106,7 @@ func (s *Server) linkTo(primary *Elsewhere, g guest) *muxDial {
 	return d
 }
 
-// offerLink connects to a server. It returns nil and no error if the server declines the link.
+// offerLink connects to a server.
 func (s *Server) offerLink(primary *Elsewhere, g guest) (*mux.Link, error) {
 	ctx, cancel := context.WithTimeout(s.serving, muxTimeout)
 	defer cancel()
@@ -125,10 +123,10 @@ func (s *Server) offerLink(primary *Elsewhere, g guest) (*mux.Link, error) {
 		return mux.New(nc, mux.Options{Notify: s.l.dispatch}), nil
 	}
 	_ = nc.Close()
-	if err != nil {
-		return nil, fmt.Errorf("offer a link to the primary: %w", err)
+	if err == nil {
+		err = fmt.Errorf("the answer is %q: %w", answer, atoll.ErrUnavailable)
 	}
-	return nil, nil
+	return nil, fmt.Errorf("offer a link to the primary: %w", err)
 }
 
 // state reports whether sessions depend on the attempt, and whether more may.
@@ -139,7 +137,7 @@ func (d *muxDial) state() (used, usable bool) {
 		return true, true
 	}
 	if d.link == nil {
-		return false, d.err == nil
+		return false, false
 	}
 	streams, usable := d.link.State()
 	return streams > 0, usable

@@ -30,7 +30,7 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 	table, key := crc64.MakeTable(0x95ac9329ac4bc9b5), []byte("k")
 	f.Fuzz(func(t *testing.T, value []byte) {
 		p := append(value[:len(value):len(value)], 14, 0)
-		_, _, put, err := unpackRedis(false, nil, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)), func(int) {})
+		_, _, put, err := unpackRedis(false, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)), func(int) {})
 		if err != nil {
 			return
 		}
@@ -40,7 +40,7 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 				return nil
 			}
 			if p, err = payloadOf(tx, false, key); err == nil {
-				_, _, _, err = unpackRedis(false, nil, p, func(int) {})
+				_, _, _, err = unpackRedis(false, p, func(int) {})
 			}
 			return err
 		})

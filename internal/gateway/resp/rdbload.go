@@ -160,9 +160,8 @@ const (
 )
 
 // unpackRedis checks one of Redis's payloads, and returns a function that makes its value, and
-// how many bytes that takes. A field with an expiry gets the refusal noExpiry, unless that is nil.
-// hold is db.Tx.Hold.
-func unpackRedis(split bool, noExpiry error, p []byte, hold func(int)) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
+// how many bytes that takes. hold is db.Tx.Hold.
+func unpackRedis(split bool, p []byte, hold func(int)) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
 	names, items := make(map[string]bool), 0
 	limit := min(max(restoreBytes, restoreExpansion*int64(len(p))), maxRequest)
 	err = rdb.Payload(p, limit, func(it *rdb.Item) error {
@@ -175,9 +174,6 @@ func unpackRedis(split bool, noExpiry error, p []byte, hold func(int)) (kind db.
 		case rdb.Member, rdb.Field, rdb.Group:
 			if names[string(it.Name)] {
 				return errTwice
-			}
-			if it.Kind == rdb.Field && it.Time != 0 && noExpiry != nil {
-				return noExpiry
 			}
 			hold(len(it.Name))
 			names[string(it.Name)] = true
@@ -214,8 +210,6 @@ func payloadError(err error) string {
 		return "ERR DUMP payload version or checksum are wrong"
 	case errors.Is(err, atoll.ErrCorrupt):
 		return "ERR Bad data format"
-	case errors.Is(err, db.ErrOlderServers):
-		return "ERR " + db.ErrOlderServers.Error()
 	case errors.Is(err, atoll.ErrTooLarge):
 		return "ERR " + rdb.Cause(err).Error() + "; use atoll db import"
 	}

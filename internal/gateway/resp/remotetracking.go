@@ -50,8 +50,7 @@ func (f *far) beginTracking(ctx context.Context, request [][]byte) error {
 	switch {
 	case !stop() || err != nil:
 		err = fmt.Errorf("begin to track keys: %v: %w", errors.Join(err, ctx.Err()), atoll.ErrUnreachable)
-	case reply[0] == '+' || bytes.Contains(reply, []byte("is not supported")):
-		f.untracked = reply[0] != '+'
+	case reply[0] == '+':
 		return nil
 	default:
 		err = fmt.Errorf("begin to track keys: %s: %w", bytes.TrimSpace(reply[1:]), atoll.ErrUnavailable)
@@ -67,9 +66,6 @@ func (t *tracker) receiveRemote(life context.Context, f *far) {
 		t.lose() // Tracking at this server ends.
 		t.remote = true
 		t.endGap()
-	}
-	if f.untracked {
-		return
 	}
 	f.replies, f.ended = make(chan begunReply), make(chan struct{})
 	inLoop := func(push [][]byte) {
@@ -143,7 +139,7 @@ func (t *tracker) loseRemote() {
 // passCaching puts a cachingMark before the request that was just added, if it needs one. If the request is withdrawn,
 // this server reads the mark too.
 func (c *conn) passCaching() {
-	if f := c.far; c.tracker != nil && c.tracker.caching && !f.untracked {
+	if f := c.far; c.tracker != nil && c.tracker.caching {
 		f.request = slices.Insert(f.request, f.starts[len(f.starts)-1], appendRequest(nil, []byte(cachingMark))...)
 	}
 }

@@ -1,13 +1,11 @@
 package resp_test
 
 import (
-	"bufio"
 	"crypto/sha1"
 	"fmt"
 	"io"
 	"net"
 	"strings"
-	"sync"
 	"testing"
 )
 
@@ -178,41 +176,6 @@ func TestMutedRetry(t *testing.T) {
 	x := c.dial(1, "alice")
 	x.pipeline("CLIENT REPLY SKIP", "GET n", "INCR n")
 	x.hears(":1")
-}
-
-// Servers of 0.1.0 neither ask for the notice of a wait nor send one.
-func TestWaitsWithOlderServers(t *testing.T) {
-	c := startCluster(t, 2)
-	conn, err := c.connectPrimary(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	older, near := newClient(t, conn), c.dial(0, "alice")
-	if _, err := io.WriteString(older, `{"user":"alice","db":"db0","proto":2}`+"\n"+encode("BLPOP", "jobs", "0")); err != nil {
-		t.Fatal(err)
-	}
-	near.awaitBlocked("1")
-	near.want(":1", "RPUSH", "jobs", "one")
-	older.hears("[jobs one]")
-
-	ln, peer := c.listen()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer ln.Close()
-	wg.Go(func() {
-		conn, err := ln.Accept()
-		if err != nil {
-			return
-		}
-		defer conn.Close()
-		for lines := bufio.NewScanner(conn); lines.Scan() && lines.Text() != "0"; {
-		}
-		_, _ = io.WriteString(conn, encode("jobs", "two")) // The client misses it if this fails.
-	})
-	c.mu.Lock()
-	c.next = peer
-	c.mu.Unlock()
-	c.dial(1, "alice").want("[jobs two]", "BLPOP", "jobs", "0")
 }
 
 func TestWatchOutlastsSelect(t *testing.T) {

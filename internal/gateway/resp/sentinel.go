@@ -22,7 +22,7 @@ const (
 	lookupTimeout = 5 * time.Second
 	// sentinelPorts is the subcommand by which another server calls Topology.Ports. Its arguments are
 	// the names, and its reply is a simple string of their ports, electedWord, and each Port.Elected, separated
-	// by spaces. Release 0.3.0 sends and reads only the ports.
+	// by spaces.
 	sentinelPorts = "atoll-ports"
 	electedWord   = "elected"
 )
@@ -44,7 +44,7 @@ type Master struct {
 // Port is a server's answer for one name.
 type Port struct {
 	Number int // Number is 0 after a failure.
-	// Elected is the process ID of the master's server, or the zero ID. It is empty if the answer is from release 0.3.0.
+	// Elected is the process ID of the master's server, or the zero ID. It may be empty after a failure.
 	Elected string
 }
 

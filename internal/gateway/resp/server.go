@@ -83,9 +83,6 @@ type Options struct {
 	Peers func() (map[string]*Elsewhere, <-chan struct{})
 	// Topology makes the server a Sentinel. It may be nil.
 	Topology Topology
-	// OlderServers reports whether the cluster may have servers that lack the expiry of hash fields.
-	// Its commands are refused meanwhile, as such a primary would not know them. Nil is never.
-	OlderServers func() bool
 	// Origin names the server at the other end of a connection to ServePeers. It may be nil.
 	Origin func(*tls.ConnectionState) string
 	// Flushed, unless nil, is called at the primary when a client empties a database. It must not wait.

@@ -258,8 +258,6 @@ func (c *conn) keepTracking() {
 		} else {
 			t.attachAfter(farPause)
 		}
-	} else if lacks && c.far != nil && c.far.untracked {
-		t.attachFailed(atoll.ErrUnsupported)
 	}
 	if c.stopped() {
 		return

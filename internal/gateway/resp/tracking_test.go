@@ -1,7 +1,6 @@
 package resp_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -280,34 +279,6 @@ func TestTrackingOtherDatabases(t *testing.T) {
 		if pushed := c.reply(false); pushed != "[invalidate [k]]" && pushed != invalidAll {
 			t.Errorf("a key of a missing database: %s", pushed)
 		}
-	}
-}
-
-func TestTrackingAtOlderPrimary(t *testing.T) {
-	servers := startCluster(t, 2)
-	ln, older := servers.listen()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer ln.Close()
-	wg.Go(func() {
-		conn, err := ln.Accept()
-		if err != nil {
-			return
-		}
-		defer conn.Close()
-		for lines := bufio.NewScanner(conn); lines.Scan(); {
-			replies := map[string]string{"on": "-ERR CLIENT TRACKING is not supported by Atoll\r\n", "k": "$1\r\nv\r\n"}
-			_, _ = io.WriteString(conn, replies[lines.Text()]) // A failed write shows at the client.
-		}
-	})
-	servers.mu.Lock()
-	servers.next = older
-	servers.mu.Unlock()
-	c := servers.tracking(1)
-	defer c.Close()
-	for range 2 {
-		c.want("v", "GET", "k")
-		c.hears(invalidAll)
 	}
 }
 

@@ -139,7 +139,7 @@ func (c *conn) takePart() {
 		c.long.coming = tx.Draft()
 		c.progress()
 	}
-	if c.long.coming == nil || tx.Extend(c.long.coming, p.rest[p.pos:p.pos+n]) != nil {
+	if tx.Extend(c.long.coming, p.rest[p.pos:p.pos+n]) != nil {
 		return
 	}
 	p.rest, p.bulk = append(p.rest[:p.pos], p.rest[p.pos+n:]...), p.bulk-n

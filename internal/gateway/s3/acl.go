@@ -120,8 +120,6 @@ func (q *request) checkBucketACL(acl string, rules *Rules) error {
 		return err
 	case acl == aclPrivate && rules.deniesPrivate(actionPutBucketACL, ""):
 		return errPrivateDenied
-	case acl == aclPublic:
-		return q.CheckACLLevel()
 	}
 	return nil
 }

@@ -5,17 +5,9 @@ import (
 	"os"
 	"strings"
 	"testing"
-
-	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 const openPolicy = `{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::alice/open/*"}}`
-
-func newWithACLs(t *testing.T) *guarded {
-	g := newGuarded(t)
-	g.gateway.CheckACLLevel = func() error { return nil }
-	return g
-}
 
 func (g *guarded) putWithACL(status int, target, acl string) {
 	g.t.Helper()
@@ -49,7 +41,7 @@ func (g *guarded) wantPublic(target string, public bool) {
 }
 
 func TestACLsFollowThePolicy(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", openPolicy))
 	g.putWithACL(403, "/k", aclPublic)
 	g.putWithACL(200, "/open/k", aclPublic)
@@ -85,14 +77,14 @@ func denyPrivate(actions string) string {
 
 // rclone creates the bucket with the ACL private before it uploads.
 func TestCreateBucketThatThePolicyLists(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", policyWith()))
 	g.putWithACL(200, "", aclPrivate)
 	g.wantPublic("", true)
 }
 
 func TestPolicyDeniesPrivate(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	g.putWithACL(200, "/open/k", aclPrivate)
 	privateBody := g.want(200, "", requestOf("alice", "GET", "/alice/open/k?acl", "")).Body.String()
 	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", policyWith(denyPrivate(`["s3:PutObject","s3:PutObjectAcl","s3:PutBucketAcl"]`))))
@@ -119,7 +111,7 @@ func TestPolicyDeniesPrivate(t *testing.T) {
 }
 
 func TestFormWithACLPrivate(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	conditions := strings.Replace(formPolicy, `{"key":"new"}`, `{"key":"new"},{"acl":"private"}`, 1)
 	for status, policy := range map[int]string{204: policyWith(), 403: policyWith(denyPrivate(`"s3:PutObject"`))} {
 		g.want(204, "", requestOf("alice", "PUT", "/alice?policy", strings.ReplaceAll(policy, "open/*", "new")))
@@ -129,7 +121,7 @@ func TestFormWithACLPrivate(t *testing.T) {
 
 // Any other denial would promise what some servers do not enforce.
 func TestOtherDenialsAreRefused(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	for _, c := range []struct {
 		status   int
 		old, new string
@@ -151,7 +143,7 @@ func TestOtherDenialsAreRefused(t *testing.T) {
 }
 
 func TestPublicObjectsNeedTheOwnersConsent(t *testing.T) {
-	g := newWithACLs(t)
+	g := newGuarded(t)
 	g.setBlock("BlockPublicPolicy")
 	g.putWithACL(403, "/k", aclPublic)
 	g.setBlock("IgnorePublicAcls")
@@ -191,15 +183,6 @@ func TestPublicObjectsNeedTheOwnersConsent(t *testing.T) {
 		g.wantPublic("/k", canned == aclPublic)
 		g.wantPublic("/copy", false)
 	}
-}
-
-func TestACLsWaitForFinalization(t *testing.T) {
-	g := newGuarded(t)
-	g.gateway.CheckACLLevel = func() error { return atoll.ErrUnsupported }
-	g.putWithACL(501, "?acl", aclPublic)
-	g.putWithACL(501, "-new", aclPublic)
-	g.putWithACL(200, "?acl", aclPrivate)
-	g.want(501, "", requestOf("alice", "PUT", "/alice?publicAccessBlock", "<C/>"))
 }
 
 func TestStoredACLRules(t *testing.T) {

@@ -68,7 +68,7 @@ func (q *request) location() string {
 	if !q.virtualHost {
 		path = "/" + q.bucketName + path
 	}
-	if q.scheme() == "" || q.r.Host == "" { // A gateway of release 0.3.0 sends no scheme, and HTTP/1.0 needs no host.
+	if q.r.Host == "" { // HTTP/1.0 needs no host.
 		return path
 	}
 	return q.scheme() + "://" + q.r.Host + path

@@ -32,7 +32,6 @@ func TestEveryRuleHasAnEvent(t *testing.T) {
 func TestOperationsWithoutRulesHaveEvents(t *testing.T) {
 	var got []string
 	g := newVersioned(t)
-	g.gateway.CheckACLLevel = func() error { return nil }
 	g.gateway.Note = func(_ context.Context, _, text string) { got = append(got, text) }
 	g.gateway.Count = g.gateway.Note
 	g.setBlock()

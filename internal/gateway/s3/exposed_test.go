@@ -8,7 +8,7 @@ import (
 )
 
 func TestWithdrawnACLsAreFoundAndRemoved(t *testing.T) {
-	then, now := newWithACLs(t), newWithACLs(t)
+	then, now := newGuarded(t), newGuarded(t)
 	for _, g := range []*guarded{then, now} {
 		g.rules.setBlock(&accessBlock{})
 		g.putWithACL(200, "/public", aclPublic)

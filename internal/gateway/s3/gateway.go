@@ -103,10 +103,6 @@ type Options struct {
 	Log            *slog.Logger
 	// Healthy returns an error while clients should use another server.
 	Healthy func() error
-	// CheckACLLevel returns an error while some server may not know ACLs and public access blocks.
-	CheckACLLevel func() error
-	// CheckVersionLevel does the same for object versions and Object Lock.
-	CheckVersionLevel func() error
 	// LongestLock returns the cap on retention, or 0. Nil stands for none.
 	LongestLock func() time.Duration
 	// Clock dates retentions. Nil stands for the machine's.

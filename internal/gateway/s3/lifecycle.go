@@ -192,11 +192,6 @@ func (q *request) putLifecycle() error {
 		}
 		ids[rule.ID] = true
 	}
-	if slices.ContainsFunc(c.Rules, func(r lifecycleRule) bool { return r.Noncurrent != nil || r.Markers != nil }) {
-		if err := q.CheckVersionLevel(); err != nil {
-			return err
-		}
-	}
 	return q.configure(http.StatusOK, func(r *Rules) { r.Lifecycle = c.Rules })
 }
 

@@ -80,13 +80,10 @@ func (q *request) asksForObjectLock() bool {
 
 // checkNewBucketLock refuses a CreateBucket whose Object Lock could not be enabled afterwards.
 func (q *request) checkNewBucketLock() error {
-	switch {
-	case !q.asksForObjectLock():
-		return nil
-	case q.key.Bucket != "":
+	if q.asksForObjectLock() && q.key.Bucket != "" {
 		return accessDenied("The access key is limited to objects, and cannot enable Object Lock.")
 	}
-	return q.CheckVersionLevel()
+	return nil
 }
 
 // lockNewBucket sets the flag if a CreateBucket asks for it. The bucket's first request does the rest.
@@ -149,7 +146,7 @@ func (q *request) putLockConfiguration() error {
 		return err
 	}
 	want, err := c.parse()
-	if err := cmp.Or(err, q.CheckVersionLevel(), q.checkLength(want.DefaultRetention(q.Clock.Now()))); err != nil {
+	if err := cmp.Or(err, q.checkLength(want.DefaultRetention(q.Clock.Now()))); err != nil {
 		return err
 	}
 	before := q.store.Versioning()

@@ -70,9 +70,6 @@ func (q *request) putAccessBlock() error {
 	if err := q.readXML(&body, maxRulesBody); err != nil {
 		return err
 	}
-	if err := q.CheckACLLevel(); err != nil {
-		return err
-	}
 	body.BlockACLs = !body.IgnoreACLs // A block that only restricts something else must not allow public objects.
 	if body.Stated != nil {
 		body.BlockACLs = *body.Stated

@@ -212,9 +212,6 @@ func (q *request) setVersioning(edit func(*fs.Versioning)) error {
 	if q.visit.AllowVersions == nil {
 		return fs.ErrReadOnly
 	}
-	if err := q.CheckVersionLevel(); err != nil {
-		return err
-	}
 	err := q.visit.AllowVersions(q.ctx)
 	if err == nil {
 		err = q.store.SetVersioning(edit)

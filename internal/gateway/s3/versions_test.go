@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -23,7 +22,6 @@ const enableVersions = "<V><Status>Enabled</Status></V>"
 
 func newVersioned(t *testing.T) *guarded {
 	g := newGuarded(t)
-	g.gateway.CheckVersionLevel = func() error { return nil }
 	g.want(200, "", requestOf("alice", "PUT", "/alice?versioning", enableVersions))
 	return g
 }
@@ -153,16 +151,6 @@ func TestVersionsByID(t *testing.T) {
 	g.change(204, "DELETE", "k", "")
 	g.change(204, "DELETE", "other", "")
 	g.want(409, "delete markers", requestOf("alice", "DELETE", "/alice", ""))
-}
-
-func TestVersionsWaitForTheLevel(t *testing.T) {
-	g := newGuarded(t)
-	g.gateway.CheckVersionLevel = func() error { return atoll.ErrUnsupported }
-	g.change(501, "PUT", "?versioning", enableVersions)
-	g.change(501, "PUT", "?lifecycle", "<L><Rule><Status>Enabled</Status><Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule></L>")
-	if g.store.versioned() || g.rules.HasLifecycle() {
-		t.Error("a refused request has changed the bucket")
-	}
 }
 
 func lockRule(mode string, days int) string {

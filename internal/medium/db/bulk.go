@@ -101,7 +101,7 @@ func (db *DB) BeginBulk(ctx context.Context) (*Bulk, error) {
 }
 
 // Takes reports whether BeginKey accepts keys of a kind.
-func (b *Bulk) Takes(kind Kind) bool { return kind != Stream && (kind != String || !b.db.older) }
+func (b *Bulk) Takes(kind Kind) bool { return kind != Stream }
 
 // Reserve records the name of a key that the caller stores in a turn. position is used only in a DuplicateError.
 func (b *Bulk) Reserve(name []byte, position int64) error {

@@ -20,7 +20,7 @@ func TestCheckOfDanglingRecords(t *testing.T) {
 		},
 		"field expiry": func(d *DB) error { return d.index.Set(expiryKey(prefixFieldsDue, 1<<60, "K absent"), nil, pebble.Sync) },
 	} {
-		d, err := OpenMemory(Options{NoPacking: func() bool { return true }})
+		d, err := OpenMemory(Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

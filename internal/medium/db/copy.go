@@ -41,7 +41,7 @@ func (tx *Tx) Large(name []byte) bool {
 	case r == nil || r.row.packed != nil:
 		return false
 	case r.row.kind == String:
-		return r.row.long() && r.row.count > int64(tx.db.chunkBytes()) && !tx.db.older
+		return r.row.long() && r.row.count > int64(tx.db.chunkBytes())
 	}
 	left := tx.db.chunkBytes()
 	for _, id := range newKeyCopy(tx, r.row).ids {

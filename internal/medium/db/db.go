@@ -29,10 +29,9 @@ type DB struct {
 
 	split   bool
 	version bool // read-only
-	older   bool // see Options
 	clock   func() int64
 
-	olderServers, noPacking func() bool // see Options
+	noPacking bool // Tests set it to get the small collections of the levels before 4.
 
 	pointDeletes int64 // This is Options.MaxPointDeletes or its default.
 	maxUnitBytes int   // This is Options.MaxUnitBytes or its default.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,25 +14,16 @@ import (
 
 // timedHash returns a database at the time 1000 with the hash h, whose field a expires at 2^40 and b never.
 func timedHash(t *testing.T) *DB {
-	var older atomic.Bool
-	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }, OlderServers: older.Load, NoPacking: func() bool { return true }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(d.Abort)
+	d := openPacking(t, false)
 	key := []byte("h")
-	older.Store(true)
-	err = d.Update(t.Context(), func(tx *Tx) error {
+	err := d.Update(t.Context(), func(tx *Tx) error {
 		_, e1 := tx.HSet(key, []byte("a"), Raw([]byte("1")))
 		_, e2 := tx.HSet(key, []byte("b"), Raw([]byte("2")))
-		_, expire := tx.HExpire(key, []byte("a"), 5000)
-		_, set := tx.HSetUntil(key, []byte("c"), Raw(nil), 5000)
-		if !errors.Is(expire, ErrOlderServers) || !errors.Is(set, ErrOlderServers) || tx.counters.format != formatVersion {
-			t.Errorf("beside older servers: %v; %v; format %d", expire, set, tx.counters.format)
+		if tx.counters.format != formatVersion {
+			t.Errorf("format %d without an expiry", tx.counters.format)
 		}
 		return errors.Join(e1, e2)
 	})
-	older.Store(false)
 	err = errors.Join(err, d.Update(t.Context(), func(tx *Tx) error { _, err := tx.HExpire(key, []byte("a"), 1<<40); return err }))
 	if err != nil {
 		t.Fatal(err)

@@ -17,9 +17,6 @@ import (
 // MaxFieldExpiry is the latest time at which a field can expire, the latest that Redis's files hold.
 const MaxFieldExpiry = 1<<48 - 1
 
-// ErrOlderServers refuses the expiry of a field while Options.OlderServers says so.
-var ErrOlderServers = fmt.Errorf("hash fields can expire only when all servers are upgraded and atoll cluster finalize has raised the format level to 3; see atoll status: %w", atoll.ErrUnsupported)
-
 // fieldTimes is the part of a hash's row that is about expiring fields. It is zero if there are none.
 type fieldTimes struct {
 	count int64 // count is the number of fields with an expiry, including overdue ones.
@@ -127,17 +124,6 @@ func (tx *Tx) removeField(w *row, field []byte) {
 	tx.removeElement(w, field)
 }
 
-// MayExpireFields returns ErrOlderServers while fields cannot be given an expiry.
-func (tx *Tx) MayExpireFields() error { return tx.db.MayExpireFields() }
-
-// MayExpireFields is Tx.MayExpireFields outside of a turn.
-func (db *DB) MayExpireFields() error {
-	if db.olderServers != nil && db.olderServers() {
-		return ErrOlderServers
-	}
-	return nil
-}
-
 // CheckKind returns ErrType if a key holds another kind.
 func (tx *Tx) CheckKind(kind Kind, key []byte) error {
 	_, err := tx.get(kind, key)
@@ -170,9 +156,6 @@ func (tx *Tx) HExpire(key, field []byte, at int64) (bool, error) {
 		if tx.fieldPassed(at) {
 			return tx.HDel(key, field)
 		}
-		if err := tx.db.MayExpireFields(); err != nil {
-			return false, err
-		}
 	}
 	r := tx.find(tx.space(Hash), key)
 	tx.setFieldTime(r.row, field, at)
@@ -187,9 +170,6 @@ func boundFieldTime(at int64) int64 { return min(max(at, 1), MaxFieldExpiry) }
 func (tx *Tx) HSetUntil(key, field []byte, v Value, at int64) (bool, error) {
 	if at == 0 {
 		return tx.HSet(key, field, v)
-	}
-	if err := tx.db.MayExpireFields(); err != nil {
-		return false, err
 	}
 	at = boundFieldTime(at)
 	if tx.fieldPassed(at) {

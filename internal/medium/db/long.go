@@ -70,7 +70,7 @@ func (tx *Tx) Patch(key []byte, at int64, p []byte, event string) (int64, error)
 		w.val = Raw(w.val.Text())
 	}
 	size := max(w.length(), at+int64(len(p)))
-	if !w.long() && tx.db.parts(size) {
+	if !w.long() && size > longString {
 		tx.cutUp(r)
 	}
 	switch {
@@ -90,9 +90,6 @@ func (tx *Tx) Patch(key []byte, at int64, p []byte, event string) (int64, error)
 	return size, nil
 }
 
-// parts reports whether a string of so many bytes is to be in pieces.
-func (db *DB) parts(bytes int64) bool { return bytes > longString && !db.older }
-
 // value returns the whole value of a row that is a string, or none.
 func (tx *Tx) value(w *row) Value {
 	if !w.long() {
@@ -109,7 +106,7 @@ func (tx *Tx) setValue(r *rec, v Value) {
 	w := r.row
 	tx.dropPieces(w)
 	w.val = slices.Clip(v) // Patch must not append to memory that others have
-	if tx.db.parts(w.length()) {
+	if w.length() > longString {
 		tx.cutUp(r)
 	}
 	tx.size += len(w.val)

@@ -120,17 +120,14 @@ func TestLongStringCosts(t *testing.T) {
 	}
 }
 
-// While servers of an older release may open a database, its strings stay whole.
 func TestLongStringFormat(t *testing.T) {
-	for older, want := range map[bool]byte{true: formatVersion, false: formatLong} {
-		d, err := OpenMemory(Options{Older: older})
-		noError(t, err)
-		noError(t, d.Update(t.Context(), func(tx *Tx) error {
-			if tx.Set(nil, make(Value, 2*longString), false); tx.counters.format != want {
-				t.Errorf("older %v: format %d, want %d", older, tx.counters.format, want)
-			}
-			return nil
-		}))
-		noError(t, d.Close(t.Context()))
-	}
+	d, err := OpenMemory(Options{})
+	noError(t, err)
+	noError(t, d.Update(t.Context(), func(tx *Tx) error {
+		if tx.Set(nil, make(Value, 2*longString), false); tx.counters.format != formatLong {
+			t.Errorf("format %d, want %d", tx.counters.format, formatLong)
+		}
+		return nil
+	}))
+	noError(t, d.Close(t.Context()))
 }

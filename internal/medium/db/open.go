@@ -29,13 +29,6 @@ type Options struct {
 	Version bool
 	// Source is the first value of DB.Source.
 	Source string
-	// Older keeps long strings whole, for servers of an older release that may open it too.
-	Older bool
-	// OlderServers reports whether servers that cannot read the expiry of hash fields may still open
-	// it; none is stored meanwhile. It is called in turns. Nil is never.
-	OlderServers func() bool
-	// NoPacking is the same for small hashes and sets that lie in their rows.
-	NoPacking func() bool
 	// Memory is shared by the databases of a process; nil gives this one its own.
 	Memory *Memory
 	// MaxPointDeletes is how many elements of a range are deleted one by one; 0 is the default.
@@ -76,7 +69,7 @@ func OpenFS(fs vfs.FS, o Options) (*DB, error) {
 
 // open opens the database in an index, which lies in vol unless that is nil.
 func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(pebblefs.IndexOptions) (*pebblefs.Index, error)) (*DB, error) {
-	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version, older: o.Older, olderServers: o.OlderServers, noPacking: o.NoPacking,
+	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version,
 		clock: o.Clock, unconfirmed: o.Unconfirmed, txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
 		drafts: make(map[uint64]*Draft), quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
 	db.source.Store(o.Source)

@@ -97,10 +97,7 @@ func (p packed) between(low, high Bound) packed {
 }
 
 // packs reports whether a new collection of a kind begins packed.
-func (db *DB) packs(kind Kind) bool {
-	packable := (kind == Hash || kind == Set) && !db.older
-	return packable && (db.noPacking == nil || !db.noPacking())
-}
+func (db *DB) packs(kind Kind) bool { return (kind == Hash || kind == Set) && !db.noPacking }
 
 // packedElement returns an element's value, nil if there is none.
 func (tx *Tx) packedElement(w *row, name []byte) []byte {

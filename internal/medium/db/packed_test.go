@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,11 +15,12 @@ import (
 
 func openPacking(t *testing.T, packing bool) *DB {
 	t.Helper()
-	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }, NoPacking: func() bool { return !packing }})
+	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(d.Abort)
+	d.noPacking = !packing
 	return d
 }
 
@@ -162,20 +162,14 @@ func TestPackingAndUndoChangeNoResult(t *testing.T) {
 	}
 }
 
-// The records of format 6 are written as they were, and only when all servers can read them.
+// The records of format 6 are written as they were, beside those of earlier formats.
 func TestGoldenPackedRecords(t *testing.T) {
-	var older atomic.Bool
-	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }, NoPacking: older.Load})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Abort()
-	older.Store(true)
+	d := openPacking(t, false)
 	mustUpdate(t, d, setFields("old", "a"))
 	if d.tx.counters.format != formatVersion {
-		t.Errorf("format %d beside older servers", d.tx.counters.format)
+		t.Errorf("format %d without a packed key", d.tx.counters.format)
 	}
-	older.Store(false)
+	d.noPacking = false
 	mustUpdate(t, d, func(tx *Tx) error {
 		_, err := tx.SAdd([]byte("s"), []byte("m"))
 		return errors.Join(err, setFields("h", "b", "", "a")(tx), setFields("old", "b")(tx))

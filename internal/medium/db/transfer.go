@@ -88,11 +88,8 @@ type Draft struct {
 	row row
 }
 
-// Draft begins an empty one; nil if strings have to stay whole (Options.Older).
+// Draft begins an empty one.
 func (tx *Tx) Draft() *Draft {
-	if tx.db.older {
-		return nil
-	}
 	return tx.draftOf(tx.newID(nil), String)
 }
 

@@ -3,7 +3,6 @@ package fs
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
@@ -66,9 +64,6 @@ func (f *FS) loadBucket(format byte) error {
 func (f *FS) BecomeBucket() error {
 	if f.isBucket() {
 		return nil
-	}
-	if f.opts.Older {
-		return fmt.Errorf("the file system has been open since before the upgrade was finalized; restart its primary: %w", atoll.ErrVersion)
 	}
 	if f.opts.ReadOnly {
 		return ErrReadOnly

@@ -29,10 +29,6 @@ type Options struct {
 	// syncs it (2048).
 	InlineBytes int64
 
-	// Older leaves a file system in its format, for servers of an older release that may
-	// open it too. A new one has no totals then.
-	Older bool
-
 	// Medium and Epoch name this opening of a working state, Medium and Version a version. The
 	// epoch rises by one from each owner to the next. Without them no mount resumes after a Close.
 	Medium, Epoch, Version uint64
@@ -42,8 +38,8 @@ type Options struct {
 	Restored bool
 	// ServesFor returns what remains of the primary's lease. Nil stands for no limit.
 	ServesFor func() time.Duration
-	// ReadLeases reports whether read leases may be granted. Nil means that no opening grants them.
-	ReadLeases func() bool
+	// ReadLeases lets clients get read leases. It must be the same for each opening.
+	ReadLeases bool
 	// Stopping is closed when the server takes no more mounts. It may be nil.
 	Stopping <-chan struct{}
 	// Clock dates and empties the trash. Nil stands for the machine's.
@@ -225,7 +221,7 @@ func (f *FS) load(ctx context.Context) error {
 	if err := f.loadStart(); err != nil {
 		return err
 	}
-	if format == format1 && !f.opts.ReadOnly && !f.opts.Older {
+	if format == format1 && !f.opts.ReadOnly {
 		err := f.index.prepare() // if it can: an upgrade may be large
 		if err == nil {
 			err = errors.Join(f.upgrade(ctx), f.index.sync())
@@ -287,10 +283,8 @@ func (f *FS) format(ctx context.Context) error {
 	if err := b.commit(); err != nil {
 		return err
 	}
-	if !f.opts.Older {
-		if err := f.upgrade(ctx); err != nil {
-			return err
-		}
+	if err := f.upgrade(ctx); err != nil {
+		return err
 	}
 	if err := f.loadTotals(); err != nil {
 		return err

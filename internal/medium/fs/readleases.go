@@ -101,7 +101,7 @@ func (t *leaseTable) holder(id uint64) *leaseHolder {
 
 // AcceptLeases lets the client get read leases, until it is called with nil. No call of invalidate runs after that.
 func (c *Client) AcceptLeases(invalidate Invalidator) {
-	if c.f.opts.ReadLeases == nil || c.f.opts.ReadOnly {
+	if !c.f.opts.ReadLeases || c.f.opts.ReadOnly {
 		return
 	}
 	t := &c.f.leases
@@ -118,7 +118,7 @@ func (c *Client) EndsWithPrimary() { c.endsWithPrimary.Store(true) }
 func (c *Client) leaseTime() time.Duration {
 	o := &c.f.opts
 	accounted := o.Epoch == 0 || c.Recoverable() || c.endsWithPrimary.Load()
-	if o.ReadLeases == nil || !o.ReadLeases() || !accounted {
+	if !o.ReadLeases || !accounted {
 		return 0
 	}
 	return c.f.cacheTime()
@@ -347,7 +347,7 @@ func (c *Client) ReleaseLeases() {
 
 // inheritLeases accounts for the leases that a stored session may have got just before this opening.
 func (f *FS) inheritLeases(id uint64) {
-	if f.opts.ReadLeases != nil {
+	if f.opts.ReadLeases {
 		f.leases.mu.Lock()
 		defer f.leases.mu.Unlock()
 		f.leases.holder(id).inherited = f.opened.Add(LeaseSpan)

@@ -21,7 +21,7 @@ type leasing struct {
 }
 
 func newLeasing() *leasing {
-	f := &FS{opened: time.Now(), opts: Options{ReadLeases: func() bool { return true }}}
+	f := &FS{opened: time.Now(), opts: Options{ReadLeases: true}}
 	l := &leasing{reader: f.Attach(ClientOptions{}), writer: f.Attach(ClientOptions{}), file: Attr{Ino: 2}}
 	l.memory = budget.NewCacheShare(budget.Inodes, 1<<20)
 	f.leases.memory = l.memory.Join(nil)
@@ -99,13 +99,13 @@ func TestInheritedLeases(t *testing.T) {
 	})
 }
 
-func TestReadLeaseNeedsPrimaryAndLevel(t *testing.T) {
+func TestReadLeaseNeedsPrimaryAndOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
 		o := &l.reader.f.opts
 		o.ServesFor = func() time.Duration { return 2 * atoll.MountCacheMargin }
 		l.wantLease(t, atoll.MountCacheMargin)
-		o.ReadLeases = func() bool { return false }
+		o.ReadLeases = false
 		l.wantLease(t, 0)
 	})
 }

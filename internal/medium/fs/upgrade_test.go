@@ -21,13 +21,26 @@ func tableVersion(t *testing.T, v *fstest.Volume) (version byte) {
 	return version
 }
 
-// A file system of format 1 stays as it is while older programs may open it. Then it gets
-// what format 2 has, and they cannot any more.
+// closeAsFormat1 closes a file system without what format 2 has added.
+func closeAsFormat1(t *testing.T, f *FS) {
+	t.Helper()
+	no(t, f.Sync(t.Context()))
+	b := f.index.batch()
+	for _, kind := range []byte{keyTally, keyTell, keyNames, keyEra} {
+		b.drop([]byte{kind}, []byte{kind + 1})
+	}
+	b.set([]byte{keySuper}, append([]byte(magic), format1))
+	no(t, b.commit())
+	no(t, f.index.sync())
+	no(t, f.Close(context.Background()))
+}
+
+// A file system of format 1 gets what format 2 has when it is opened.
 func TestUpgrade(t *testing.T) {
 	c := mediumtest.NewCluster(t, 3)
 	v := fstest.New(t, c)
 	defer v.Close()
-	f, err := Open(t.Context(), v.Volume, Options{Older: true})
+	f, err := Open(t.Context(), v.Volume, Options{})
 	no(t, err)
 	u := f.Attach(ClientOptions{})
 	want := Usage{}
@@ -48,14 +61,8 @@ func TestUpgrade(t *testing.T) {
 		}
 		want.add(Usage{Size: int64(i * 200), Files: 1, Dirs: 1}, 1)
 	}
-	if err := u.SetQuota(dirs[1], Quota{Files: 1}); err != ErrUnsupported {
-		t.Errorf("a quota in format 1: %v", err)
-	}
 	u.Close()
-	no(t, f.Close(context.Background()))
-	if got := tableVersion(t, v); got != 2 {
-		t.Fatalf("older programs may not open it: version %d", got)
-	}
+	closeAsFormat1(t, f)
 	for range 2 {
 		f, err = Open(t.Context(), v.Volume, Options{})
 		no(t, err)

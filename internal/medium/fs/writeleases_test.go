@@ -22,7 +22,7 @@ type creator struct {
 
 func newCreator(t *testing.T, space func() (total, free int64)) (*reopened, *creator) {
 	r := newReopened(t)
-	r.crash(Options{Medium: 7, Epoch: 2, ReadLeases: func() bool { return true }, Space: space})
+	r.crash(Options{Medium: 7, Epoch: 2, ReadLeases: true, Space: space})
 	c := &creator{Client: r.Attach(journalOptions()), t: t}
 	c.AcceptLeases(func(_ context.Context, _ ReadLease, removed func()) { removed() })
 	c.at = checkpoint(t, c.Client)

@@ -28,11 +28,8 @@ type Reader struct {
 	skips    atomic.Int64 // So many reads are still to be forwarded without a try.
 }
 
-// Reader returns nil if the primary's release is too old.
+// Reader returns one for a primary, without connecting to it.
 func (c *Client) Reader(primary catalog.Process, dial Dialer) *Reader {
-	if primary.Level < catalog.LevelLocate {
-		return nil
-	}
 	return &Reader{client: c, process: primary.ID, dial: dial}
 }
 

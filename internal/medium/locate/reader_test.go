@@ -18,10 +18,7 @@ func TestReadsBesideALookupThatHangs(t *testing.T) {
 		var server Server
 		client, dials := NewClient(nil, slog.New(slog.DiscardHandler)), 0
 		defer client.Close()
-		if client.Reader(catalog.Process{Level: catalog.LevelLocate - 1}, nil).ShouldTry() {
-			t.Error("a primary of release 0.3.0 is asked")
-		}
-		r := client.Reader(catalog.Process{Level: catalog.LevelLocate}, func(context.Context) (net.Conn, error) {
+		r := client.Reader(catalog.Process{}, func(context.Context) (net.Conn, error) {
 			dials++
 			gateway, primary := net.Pipe()
 			go server.Serve(t.Context(), primary, nil)

@@ -63,12 +63,6 @@ type member struct {
 // its own. It stops when the test ends; in a bubble call Close at its end.
 func NewCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
-	return NewClusterAt(t, catalog.Level, n)
-}
-
-// NewClusterAt is NewCluster at a given format level.
-func NewClusterAt(t testing.TB, level, n int) *Cluster {
-	t.Helper()
 	c := &Cluster{stop: make(chan struct{}), t: t, id: atoll.UUID{1}, log: slog.New(slog.DiscardHandler)}
 	c.Memory = kv.NewMemory(kv.MemoryOptions{Delay: func(string) time.Duration { return time.Duration(c.slow.Load()) }})
 	if testing.Verbose() {
@@ -78,7 +72,7 @@ func NewClusterAt(t testing.TB, level, n int) *Cluster {
 	var err error
 	c.admin, err = catalog.Open(ctx, c.Memory.Client("nodes"), c.log)
 	c.must("open catalog", err)
-	_, err = c.admin.Init(ctx, catalog.Cluster{ID: c.id, Level: level})
+	_, err = c.admin.Init(ctx, catalog.Cluster{ID: c.id, Level: catalog.Level})
 	c.must("init cluster", err)
 	c.session, err = c.admin.OpenSession(ctx, catalog.Process{Host: "nodes"})
 	c.must("open session", err)
@@ -97,7 +91,6 @@ const KeyName = "cluster"
 
 // Encrypt gives a cluster key to the owners that are started from now on, and returns it.
 func (c *Cluster) Encrypt() *crypt.Keyring {
-	c.must("raise the level", c.admin.RaiseLevel(context.Background(), catalog.LevelEncryption))
 	c.keys = c.Ledger.Keyring(KeyName)
 	return c.keys
 }

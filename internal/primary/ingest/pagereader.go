@@ -24,7 +24,7 @@ type Layout struct {
 	Kind catalog.MediumKind `json:"kind"`
 	// Size is that of the volume. A file system or database has a large one, which is nearly all holes.
 	Size int64 `json:"size"`
-	// Level is the format level of the cluster that wrote the pages, at most catalog.LevelPages but for present and former buckets.
+	// Level is the format level that the pages need: at most catalog.LevelPages, but for present and former buckets.
 	Level    int               `json:"level"`
 	Keyspace settings.Keyspace `json:"keyspace,omitempty"` // Only a database has one.
 	// ImageSize is the exact size that clients noted for a volume, in decimal.
@@ -78,7 +78,7 @@ func (r *PageReader) openVolume(ctx context.Context, media *mediaset.Set) (err e
 	if err != nil {
 		return err
 	}
-	r.layout = LayoutOf(media.MediumOptions().Catalog, r.view.Info())
+	r.layout = LayoutOf(r.view.Info())
 	r.layout.Size, r.layout.ImageSize = r.Version().Size, r.Version().Props[propImageSize]
 	return nil
 }
@@ -143,8 +143,8 @@ func (r *PageReader) Close() (err error) {
 }
 
 // LayoutOf returns the layout of a medium's working state.
-func LayoutOf(cat *catalog.Catalog, rec catalog.Medium) Layout {
-	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: min(cat.State().Cluster.Level, catalog.LevelPages)}
+func LayoutOf(rec catalog.Medium) Layout {
+	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: catalog.LevelPages}
 	if settings.HasVersionedPages(rec) || rec.HasObjectLock() { // A new bucket's flag precedes its pages.
 		l.Level = catalog.LevelObjectVersions
 	} else if settings.HasBucketPages(rec) {

@@ -37,7 +37,7 @@ func CheckLayout(cat *catalog.Catalog, l Layout) error {
 	if _, err := strconv.ParseUint(l.ImageSize, 10, 63); err != nil && l.ImageSize != "" {
 		return fmt.Errorf("image size %.32q: %w", l.ImageSize, atoll.ErrInvalid)
 	}
-	if err := cat.State().RequireLevel(max(l.Level, catalog.LevelMirrors), "receiving this medium", atoll.ErrVersion); err != nil {
+	if err := cat.State().RequireLevel(l.Level, "receiving this medium", atoll.ErrVersion); err != nil {
 		return err
 	}
 	return volume.CheckSize(l.Size)

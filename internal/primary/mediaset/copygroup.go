@@ -9,12 +9,8 @@ import (
 )
 
 // CopyGroup returns a new group for the copies of versions that were just made, or only the series if
-// they are not of one instant. It ignores nil versions. There are no groups below LevelRules,
-// because an older primary would store its copy without one.
-func CopyGroup(cluster catalog.Cluster, series string, size int, versions []*atollv1.Version) catalog.CopyGroup {
-	if cluster.Level < catalog.LevelRules {
-		return catalog.CopyGroup{}
-	}
+// they are not of one instant. It ignores nil versions.
+func CopyGroup(series string, size int, versions []*atollv1.Version) catalog.CopyGroup {
 	versions = slices.DeleteFunc(slices.Clone(versions), func(v *atollv1.Version) bool { return v == nil })
 	group := catalog.CopyGroup{Series: series, ID: NewID(), Size: size}
 	for _, v := range versions {

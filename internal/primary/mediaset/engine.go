@@ -118,15 +118,14 @@ func (v *Set) dropFailed(i *EngineSlot, id atoll.MediumID) {
 // openEngine opens the file system or database in a volume.
 func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Medium, i *EngineSlot) (Engine, error) {
 	log := v.log.With("medium", rec.ID)
-	older := v.cat.State().Cluster.Level < catalog.LevelEngineFormats
 	switch rec.Kind {
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
-			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor, Stopping: v.stopping, Clock: v.cat.Clock(),
+			Memory: v.files, Log: log, ServesFor: i.servesFor, Stopping: v.stopping, Clock: v.cat.Clock(),
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), KeptSince: uint64(i.keptSince), Version: i.version, Restored: i.restored,
 			Bucket: settings.IsBucket(rec),
 			UID:    uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
-			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelReadLeases },
+			ReadLeases: true,
 			Space: func() (total, free int64) {
 				if i.quota == nil {
 					return v.capacity(rec.Policy)
@@ -144,11 +143,9 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 			source = settings.ReplicaOf.Of(i.record())
 		}
 		d, err := db.Open(ctx, vol, db.Options{
-			Split: settings.Of(rec).Keyspace == settings.Split, Version: vol.ReadOnly(), Source: source, Older: older, Memory: v.databases, Log: log,
-			Clock:        func() int64 { return v.cat.Clock().Now().UnixMilli() },
-			Unconfirmed:  func() (from, to time.Time, found bool) { return v.cat.Clock().Read().Unconfirmed() },
-			OlderServers: func() bool { return v.cat.State().Cluster.Level < catalog.LevelFieldExpiry },
-			NoPacking:    func() bool { return v.cat.State().Cluster.Level < catalog.LevelPacked },
+			Split: settings.Of(rec).Keyspace == settings.Split, Version: vol.ReadOnly(), Source: source, Memory: v.databases, Log: log,
+			Clock:       func() int64 { return v.cat.Clock().Now().UnixMilli() },
+			Unconfirmed: func() (from, to time.Time, found bool) { return v.cat.Clock().Read().Unconfirmed() },
 		})
 		if err != nil {
 			return nil, err // A nil *db.DB would be a non-nil Engine.

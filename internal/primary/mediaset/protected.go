@@ -96,7 +96,7 @@ func (v *Set) manifestLost(ctx context.Context, head catalog.Head, failure error
 // catalog.ErrLocked, and the errors of RefuseProtected.
 func (v *Set) Purge(ctx context.Context, id atoll.MediumID) (catalog.Medium, error) {
 	rec, err := v.cat.Medium(ctx, id)
-	if err == nil && rec.State == catalog.MediumTrashed { // An older server may have moved it there unchecked.
+	if err == nil && rec.State == catalog.MediumTrashed { // An earlier release may have moved it there unchecked.
 		if err = v.cat.RefuseLocked(rec); err == nil { // The catalog would refuse too, but only after the manifest was read.
 			err = v.RefuseProtected(ctx, rec)
 		}

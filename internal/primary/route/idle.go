@@ -3,8 +3,6 @@ package route
 import (
 	"sync"
 	"time"
-
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // Full probes are costly, so they pause while the cluster is idle. The first request to another server resumes them, before
@@ -42,7 +40,7 @@ func (rt *Router) probeWanted() probeKind {
 	if forwarded || doubted || requests != u.requests || u.here.IsZero() {
 		u.requests, u.here = requests, time.Now()
 	}
-	if time.Since(u.here) < idleAfter || st.Cluster.Level < catalog.LevelQuiet {
+	if time.Since(u.here) < idleAfter {
 		return probeBusy
 	}
 	if time.Since(u.elsewhere) < 2*probePause(st)+probeTimeout {

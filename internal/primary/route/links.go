@@ -38,7 +38,7 @@ func (t *linkTable) note(address string, ok bool) {
 }
 
 // Reachable reports whether a server has answered the last probe of its data port. It needs no quorum.
-// known is false for a server that was not probed, such as one of an older release.
+// known is false for a server that was not probed, such as one that is still starting.
 func (rt *Router) Reachable(p catalog.Process) (answers, known bool) {
 	if p.Wire == rt.session().Process().Wire {
 		return true, true

@@ -16,7 +16,7 @@ const ProbeALPN = "atoll-probe/1"
 type probeKind byte
 
 const (
-	probeBusy  probeKind = 0 // The probe has probeBytes, and asks for full probes in return. Older releases send no other kind.
+	probeBusy  probeKind = 0 // The probe has probeBytes, and asks for full probes in return.
 	probeFull  probeKind = 1 // The probe has probeBytes.
 	probeShort probeKind = 2 // The probe has one byte, which shows only that the server runs.
 )

@@ -65,7 +65,7 @@ type Env struct {
 	// Route adds HTTP handlers to the addresses of the control API. Call it during Start.
 	Route func(api.Mount)
 
-	// ReplicaReader reads from replicas on a primary's word, and returns nil for an older release. Gateways use it
+	// ReplicaReader reads from replicas on a primary's word. Gateways use it
 	// from MinReplicaRead bytes on. Locations is the primary's side.
 	ReplicaReader  func(primary *route.Remote) *locate.Reader
 	MinReplicaRead int

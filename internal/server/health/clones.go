@@ -42,9 +42,6 @@ func (s *Monitor) ReviseClone(ctx context.Context, id atoll.MediumID) {
 }
 
 func (s *Monitor) reviseClone(ctx context.Context, id atoll.MediumID) error {
-	if s.cat.State().Cluster.Level < catalog.LevelWeakParent {
-		return nil
-	}
 	m, err := s.cat.Medium(ctx, id)
 	if err != nil {
 		return err

@@ -104,9 +104,6 @@ func adoptCopysets(ctx context.Context, cat *catalog.Catalog, nodes *stream.Node
 			return err
 		}
 	}
-	if st.Cluster.Level < catalog.LevelSplitCopysets {
-		return nil
-	}
 	for _, set := range sets {
 		if err := recordHalves(ctx, cat, cat.AdoptCopyset, cat.State().Copysets[set.ID], set); err != nil {
 			return err

@@ -94,7 +94,7 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 	}
 	props := map[string]string{PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
 	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", props)
-	groups := b.groups(w.cat.State().Cluster, versions)
+	groups := b.groups(versions)
 	specs, unlocked := make([]string, len(members)), make([]error, len(members))
 	for i, s := range members {
 		if failures[i] == nil {
@@ -146,7 +146,7 @@ func (w *Worker) scheduleOf(ctx context.Context, id atoll.MediumID) (catalog.Sch
 }
 
 // groups returns the group that the versions form at each remote. A medium alone forms none.
-func (b *batch) groups(cluster catalog.Cluster, versions []*atollv1.Version) map[string]catalog.CopyGroup {
+func (b *batch) groups(versions []*atollv1.Version) map[string]catalog.CopyGroup {
 	sizes, groups := map[string]int{}, map[string]catalog.CopyGroup{}
 	for _, s := range b.members {
 		for _, remote := range s.remotes {
@@ -155,7 +155,7 @@ func (b *batch) groups(cluster catalog.Cluster, versions []*atollv1.Version) map
 	}
 	for remote, size := range sizes {
 		if size > 1 {
-			groups[remote] = mediaset.CopyGroup(cluster, catalog.ScheduleSeries(b.interval), size, versions)
+			groups[remote] = mediaset.CopyGroup(catalog.ScheduleSeries(b.interval), size, versions)
 		}
 	}
 	return groups

@@ -42,7 +42,7 @@ func (w *Worker) moveClasses(ctx context.Context) {
 	active := func() bool {
 		st := w.cat.State()
 		// A medium that compresses has a code.
-		mayCompress := st.Cluster.Level >= catalog.LevelCompression && len(st.Codes) > 0 && time.Now().After(c.rest)
+		mayCompress := len(st.Codes) > 0 && time.Now().After(c.rest)
 		return w.leadsVerified() && (len(st.Classes) > 0 || mayCompress)
 	}
 	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})

@@ -29,20 +29,10 @@ func (c *comparer) recordCopysets(ctx context.Context, st *catalog.State, inv *i
 		return err
 	}
 	sets := controller.FoundSets(st, noted, segs, func(id atoll.NodeID) bool { return inv.nodes[id] })
-	divided := slices.ContainsFunc(sets, func(s controller.FoundSet) bool { return s.Divided })
-	splits := st.Cluster.Level >= catalog.LevelSplitCopysets || divided && !runsOlderServer(st)
-	if splits { // The cluster may have been finalized after the backup.
-		if err := c.w.cat.RaiseLevel(ctx, catalog.LevelSplitCopysets); err != nil {
-			return err
-		}
-	}
 	for _, set := range sets { // All ids that segments name are taken before a split needs a new one.
 		if err := c.w.cat.PutFoundCopyset(ctx, set.Copyset); err != nil {
 			return err
 		}
-	}
-	if !splits {
-		return nil
 	}
 	for _, set := range sets {
 		if err := recordHalves(ctx, c.w.cat, c.w.cat.PutFoundCopyset, c.w.cat.State().Copysets[set.ID], set); err != nil {
@@ -50,15 +40,6 @@ func (c *comparer) recordCopysets(ctx context.Context, st *catalog.State, inv *i
 		}
 	}
 	return nil
-}
-
-func runsOlderServer(st *catalog.State) bool {
-	for _, p := range st.Processes {
-		if p.Level < catalog.LevelSplitCopysets {
-			return true
-		}
-	}
-	return false
 }
 
 // recordHalves splits a set as it was found, and gives each part its members through put.

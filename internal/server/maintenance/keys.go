@@ -2,8 +2,6 @@ package maintenance
 
 import (
 	"context"
-
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // stepEncryption turns encryption on as soon as the cluster is ready for it, and finishes a
@@ -15,13 +13,13 @@ func (w *Worker) stepEncryption(ctx context.Context) error {
 	case len(st.Encryption.Former) > 0:
 		_, err := w.cat.FinishRotation(ctx, ring)
 		return err
-	case st.Encryption.Key == "" && st.Cluster.Level >= catalog.LevelEncryption:
+	case st.Encryption.Key == "":
 		_, _ = w.cat.EnableEncryption(ctx, ring.IDs()[0]) // The status reports what encryption is waiting for.
-	case st.Encryption.Key != "" && !w.wrappedAccessKeys: // Those that were made before encryption began are plaintext.
+	case !w.wrappedAccessKeys: // Those that were made before encryption began are plaintext.
 		err := w.cat.WrapAccessKeys(ctx, ring)
 		w.wrappedAccessKeys = err == nil
 		return err
-	case st.WebhookNeedsWrap(): // It was set before encryption began, or before the upgrade.
+	case st.WebhookNeedsWrap(): // It was set before encryption began, or below format level 8.
 		return w.cat.WrapWebhook(ctx, ring)
 	}
 	return nil

@@ -25,9 +25,6 @@ func (w *Worker) watchLosses(ctx context.Context) {
 // recordLosses searches once, and brings the defects up to date.
 func (w *Worker) recordLosses(ctx context.Context) error {
 	st := w.cat.State()
-	if st.Cluster.Level < catalog.LevelLostMedia {
-		return nil
-	}
 	var found map[atoll.MediumID]Loss
 	if sets := controller.LostCopysets(st); len(sets) > 0 {
 		s := newLossSearch(w.cat, w.nodes, controller.WithNodesBack(st), sets)

@@ -60,9 +60,6 @@ func (w *Worker) lock(ctx context.Context, id atoll.MediumID, v *atollv1.Version
 	if length == 0 || !v.LockedUntil.AsTime().Before(now.Add(min(length, st.LongestLock()))) {
 		return nil
 	}
-	if err := st.RequireLevel(catalog.LevelLockedVersions, "a lock", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	rec, err := w.cat.Medium(ctx, id) // It may have been renamed since the snapshot.
 	if err != nil {
 		return err

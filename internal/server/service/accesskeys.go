@@ -16,7 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
-	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
@@ -162,14 +161,6 @@ func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 		return err
 	}
 	return retry.Sleep(ctx, wait)
-}
-
-// checkBucketLevel refuses a request that would make a bucket while an older server could open it.
-func (b *Backend) checkBucketLevel(request any) error {
-	if q, ok := request.(interface{ GetProperties() map[string]string }); ok {
-		return settings.Settings{Bucket: q.GetProperties()[api.BucketProperty]}.CheckLevel(b.cat.State())
-	}
-	return nil
 }
 
 func (r rights) createAccessKey(_ context.Context, q *atollv1.CreateAccessKeyRequest) error {

@@ -197,7 +197,7 @@ func describeCall(c api.Call) (spec, text, related string) {
 func describeVersionCall(c api.Call) (spec, text string) {
 	// actual replaces "last" and the like in NAME@VERSION by the version that it meant.
 	actual := func(v *atollv1.Version) string {
-		if v == nil { // The primary is of an older release.
+		if v == nil { // The call has failed.
 			return c.Object
 		}
 		return v.Medium + "@" + versionLabel(v)

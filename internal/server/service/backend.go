@@ -202,7 +202,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
 	asked.MinReplicas, asked.Exclusive, asked.Compress = int(r.MinReplicas), r.Exclusive, r.Compress
-	if err := cmp.Or(settings.Create(&m, asked, r.Properties), asked.CheckLevel(b.cat.State())); err != nil {
+	if err := settings.Create(&m, asked, r.Properties); err != nil {
 		return nil, err
 	}
 	if err := b.checkParent(ctx, r.Name, r.NoParents); err != nil {

@@ -41,10 +41,6 @@ func changeClasses(c catalog.Classes, class, cold *string, after *durationpb.Dur
 	return c
 }
 
-func (b *Backend) requireClasses() error {
-	return b.cat.State().RequireLevel(catalog.LevelClasses, "a disk class", atoll.ErrUnsupported)
-}
-
 // checkClasses refuses a policy whose classes the cluster cannot supply. What the policy old already asks
 // for passes, so that a medium can be changed while one of its classes is missing.
 func (b *Backend) checkClasses(p, old catalog.Policy) error {
@@ -52,9 +48,6 @@ func (b *Backend) checkClasses(p, old catalog.Policy) error {
 		return nil
 	}
 	if err := p.CheckClasses(); err != nil {
-		return err
-	}
-	if err := b.requireClasses(); err != nil {
 		return err
 	}
 	for _, need := range p.ClassNeeds() {
@@ -76,10 +69,7 @@ func (b *Backend) checkLabel(label string) error {
 	if label == "" {
 		return nil
 	}
-	if err := catalog.CheckClass(label); err != nil {
-		return err
-	}
-	return b.requireClasses()
+	return catalog.CheckClass(label)
 }
 
 // setNodeClass is SetNode for a request with a class.

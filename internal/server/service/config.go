@@ -56,7 +56,7 @@ func (b *Backend) override(ctx context.Context, o *catalog.Overrides, name, valu
 		return b.setMaxLock(ctx, o, value)
 	case "min-replicas":
 		o.MinReplicas, err = settings.ParseMinReplicas(cmp.Or(value, "0"))
-		return cmp.Or(err, b.checkMinReplicas(o.MinReplicas))
+		return cmp.Or(err, settings.CheckMinReplicas(o.MinReplicas))
 	case "replica-timeout":
 		o.ReplicaTimeout = 0
 		if value != "" {

@@ -48,8 +48,8 @@ func (f *eventFilter) wants(e catalog.Event) bool {
 	return wantedKind && wantedObject && slices.Index(levels, cmp.Or(e.Level, levels[0])) >= f.level
 }
 
-// isAbout reports whether an event is about an object, which may be NAME@VERSION. Older servers
-// record that form as the object of a version's event.
+// isAbout reports whether an event is about an object, which may be NAME@VERSION. Earlier releases
+// recorded that form as the object of a version's event.
 func isAbout(e catalog.Event, object string) bool {
 	name, _, _ := strings.Cut(e.Object, "@")
 	isVersion := e.Version != "" && object == e.Object+"@"+e.Version

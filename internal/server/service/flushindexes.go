@@ -39,7 +39,6 @@ func (b *Backend) flushForCopy(ctx context.Context, parts []part, props map[stri
 		case p.owner == nil:
 			wg.Go(func() { b.runDetached(ctx, func() { b.flushIndexes(ctx, p.names) }) })
 		case len(parts) > 1: // A single primary is forwarded the whole request.
-			// An older server refuses this request, which has no ID.
 			q := &atollv1.HoldGroupRequest{FlushOnly: true, Request: &atollv1.CreateVersionRequest{Media: p.names}}
 			wg.Go(func() { _, _ = p.owner.Versions.HoldGroup(api.Forwarding(ctx), q) })
 		}

@@ -51,9 +51,9 @@ func browseDatabase[Q, R any](ctx context.Context, b *Backend, name string, q *Q
 		}
 		return readAndLeave(ctx, &local.EngineHandle, q, read)
 	}
-	return explainOlderPrimary(atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *Q) (*R, error) {
+	return atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *Q) (*R, error) {
 		return readDatabase(ctx, b, rec, name, q, read)
-	}))
+	})
 }
 
 // readDatabase runs read on the state that name, NAME or NAME@VERSION, means.

@@ -68,9 +68,6 @@ func (b *Backend) guardLocks(ctx context.Context, who api.Caller, request any) e
 	if err != nil || row.locks != atServer || who.Member != "" || !endangersLocks(b.cat.State(), request) { // A server has checked what it forwards.
 		return err
 	}
-	if b.cat.State().Cluster.Level < catalog.LevelLockedVersions {
-		return nil
-	}
 	locked, err := b.cat.LockedMedia(ctx)
 	if len(locked) > 0 {
 		return b.requireServerMachine(ctx, path.Base(row.procedure), fmt.Sprintf("%q holds locks", locked[0].Name))
@@ -147,9 +144,6 @@ func (b *Backend) unlockLost(ctx context.Context, rec catalog.Medium) error {
 // setMaxLock changes the cap on locks. Whoever could raise it could fill the cluster for a century.
 func (b *Backend) setMaxLock(ctx context.Context, o *catalog.Overrides, value string) error {
 	longest, err := settings.ParseMaxLock(value)
-	if err == nil && longest > 0 { // Older servers would drop the setting.
-		err = b.cat.State().RequireLevel(catalog.LevelLockedVersions, "a cap on locks", atoll.ErrUnsupported)
-	}
 	if err == nil && o.MaxLock > 0 && (longest == 0 || longest > o.MaxLock) {
 		err = b.requireServerMachine(ctx, "SetConfig", "it raises the cap on locks")
 	}

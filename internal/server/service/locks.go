@@ -30,16 +30,13 @@ func lockedUntil(l catalog.Lock, now clock.Reading) *timestamppb.Timestamp {
 // checkLockLength returns why no lock of this length can be set now.
 func (b *Backend) checkLockLength(length time.Duration) error {
 	st := b.cat.State()
-	if err := st.RequireLevel(catalog.LevelLockedVersions, "a lock", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	if length <= 0 {
 		return fmt.Errorf("a lock must end in the future, and the cluster's time is %s: %w", b.cat.Clock().Now().UTC().Format(time.RFC3339), atoll.ErrInvalid)
 	}
 	return st.CheckLockLength(length)
 }
 
-// findToUpdateVersion checks a lock before the call is forwarded, because an older primary would ignore it.
+// findToUpdateVersion checks a lock before the call is forwarded.
 func (b *Backend) findToUpdateVersion(ctx context.Context, name string, r *atollv1.UpdateVersionRequest) (catalog.Medium, error) {
 	if r.LockUntil != nil {
 		if r.LockUntil.CheckValid() != nil || r.Protected != nil && !*r.Protected {
@@ -74,7 +71,7 @@ func lockRefusal(o *mediaset.Handle, v medium.Version, now clock.Reading) error 
 
 // countLocked adds the media in the trash to the live ones that hold locks, and fills in their figures.
 func (b *Backend) countLocked(ctx context.Context, locked []catalog.Medium, out *atollv1.GetStatusResponse) (err error) {
-	if out.Trashed > 0 && b.cat.State().Cluster.Level >= catalog.LevelLockedVersions {
+	if out.Trashed > 0 {
 		trashed, err := b.cat.Trashed(ctx, 0, 0)
 		if err != nil {
 			return err

@@ -25,15 +25,7 @@ import (
 
 // GetMediumHealth implements api.Insight.
 func (b *Backend) GetMediumHealth(ctx context.Context, r *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	return explainOlderPrimary(atPrimary(ctx, b, r, b.mediumHealthHere))
-}
-
-// explainOlderPrimary puts into words the bare HTTP status of a server without InsightService.
-func explainOlderPrimary[R any](r *R, err error) (*R, error) {
-	if errors.Is(err, atoll.ErrUnsupported) {
-		err = api.WithHint(fmt.Errorf("the medium's primary runs an older release: %w", atoll.ErrUnsupported), "upgrade that server, or move the medium to an upgraded one")
-	}
-	return r, err
+	return atPrimary(ctx, b, r, b.mediumHealthHere)
 }
 
 const fixNodes = `start the servers of the missing nodes ("atoll node ls")`

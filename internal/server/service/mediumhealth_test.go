@@ -3,12 +3,9 @@ package service
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -85,20 +82,6 @@ func TestFailuresOfMedia(t *testing.T) {
 		if p, failed := failureOf(fmt.Errorf("open: %w", err)); failed != (want != "") || !strings.Contains(p.Fix, want) {
 			t.Errorf("%v: %+v, %v", err, p, failed)
 		}
-	}
-}
-
-func TestPrimaryOfAnOlderRelease(t *testing.T) {
-	older := httptest.NewServer(http.NotFoundHandler())
-	defer older.Close()
-	c, err := api.NewClient(older.URL, api.Credential{}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	_, err = explainOlderPrimary(c.Insight.ListKeys(t.Context(), &atollv1.ListKeysRequest{}))
-	if !strings.Contains(fmt.Sprint(err), "older release") || !strings.Contains(api.Hint(err), "upgrade") {
-		t.Errorf("got %v", err)
 	}
 }
 

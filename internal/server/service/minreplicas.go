@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -12,11 +11,6 @@ import (
 
 // maxRecordConflicts is how often a change of a medium's record is retried.
 const maxRecordConflicts = 10
-
-// checkMinReplicas refuses a minimum that is invalid, or that an older server would ignore.
-func (b *Backend) checkMinReplicas(n int) error {
-	return cmp.Or(settings.CheckMinReplicas(n), settings.Settings{MinReplicas: n}.CheckLevel(b.cat.State()))
-}
 
 // lowerMinReplicas stores the request's minimum if that lowers the medium's. It does not open the
 // medium, because opening or closing it may be what waits for replicas.

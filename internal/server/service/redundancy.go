@@ -72,11 +72,8 @@ func (b *Backend) findForSettings(ctx context.Context, name string, r *atollv1.S
 	case proto.Equal(r, &atollv1.SetSettingsRequest{Name: r.Name}):
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
-	if err == nil && changesClasses(r) { // An older primary would ignore them.
-		err = b.requireClasses()
-	}
 	asked := withRequest(settings.Settings{}, r)
-	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas), asked.CheckLevel(b.cat.State())); err != nil {
+	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas)); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)

@@ -16,11 +16,6 @@ import (
 // minScrubInterval is the shortest time between two scrubs of a store.
 const minScrubInterval = time.Minute
 
-// requireLevelRules refuses a feature that a server of release 0.2.0 would ignore.
-func (b *Backend) requireLevelRules(what string) error {
-	return b.cat.State().RequireLevel(catalog.LevelRules, what, atoll.ErrVersion)
-}
-
 // SetRemoteScrub implements api.Remotes.
 func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
 	r, err := b.findRemote(ctx, q.Name)
@@ -32,8 +27,6 @@ func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubR
 		err = fmt.Errorf("scrubs must be at least %s apart: %w", atoll.FormatDuration(minScrubInterval), atoll.ErrInvalid)
 	case q.GetPercent() < 0 || q.GetPercent() > 100:
 		err = fmt.Errorf("a scrub reads 0 to 100 percent of the data: %w", atoll.ErrInvalid)
-	default:
-		err = b.requireLevelRules("a scrub of a store")
 	}
 	if err != nil {
 		return nil, err
@@ -55,16 +48,16 @@ func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubR
 	if err != nil {
 		return nil, err
 	}
-	return scrubMessage(b.cat.State(), r), nil
+	return scrubMessage(r), nil
 }
 
-func scrubMessage(st *catalog.State, r catalog.Remote) *atollv1.RemoteScrub {
+func scrubMessage(r catalog.Remote) *atollv1.RemoteScrub {
 	if !r.IsStore() {
 		return nil
 	}
 	interval, percent, on := r.ScrubSchedule()
 	out := &atollv1.RemoteScrub{
-		Off: !on || st.Cluster.Level < catalog.LevelRules, Interval: durationpb.New(interval), Percent: int32(percent), Error: r.Scrub.Error,
+		Off: !on, Interval: durationpb.New(interval), Percent: int32(percent), Error: r.Scrub.Error,
 	}
 	if !r.Scrub.Ended.IsZero() {
 		out.Verified = timestamppb.New(r.Scrub.Ended)
@@ -74,13 +67,10 @@ func scrubMessage(st *catalog.State, r catalog.Remote) *atollv1.RemoteScrub {
 
 // checkAllowHoles refuses a restore with holes that cannot be carried out.
 func (b *Backend) checkAllowHoles(q *atollv1.RestoreFromRemoteRequest) error {
-	switch {
-	case !q.AllowHoles:
-		return nil
-	case q.All:
+	if q.AllowHoles && q.All {
 		return fmt.Errorf("only copies that are named can be restored with holes: %w", atoll.ErrInvalid)
 	}
-	return b.requireLevelRules("a restore with holes")
+	return nil
 }
 
 func lossMessage(l *catalog.RestoreLoss) *atollv1.RestoreLoss {

@@ -42,7 +42,7 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 		if err != nil {
 			return err
 		}
-		group := mediaset.CopyGroup(b.cat.State().Cluster, series, len(media), versions)
+		group := mediaset.CopyGroup(series, len(media), versions)
 		for i, rec := range media {
 			_, err := b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) { c.Wanted, c.WantedGroup = versions[i].Number, group })
 			if err != nil {
@@ -75,7 +75,7 @@ func (b *Backend) snapshotForRemote(ctx context.Context, media []catalog.Medium,
 // restore takes them only if the series' other media have copies of the same instant. The jobs in
 // current copy the present state, for which made are the new versions.
 func joinSeries(st *catalog.State, jobs []catalog.RemoteJob, current map[int]bool, made []*atollv1.Version) {
-	group := mediaset.CopyGroup(st.Cluster, "", 0, made)
+	group := mediaset.CopyGroup("", 0, made)
 	for i, j := range jobs {
 		if series := seriesOf(st, j); series != "" {
 			if current[i] {
@@ -91,7 +91,7 @@ func seriesOf(st *catalog.State, j catalog.RemoteJob) string {
 	if rule, ruled := st.RuleOf(j.Remote, j.Name); ruled {
 		return rule.Name
 	}
-	if c := st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); c.Scheduled && st.Cluster.Level >= catalog.LevelRules {
+	if c := st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); c.Scheduled {
 		return catalog.ScheduleSeries(c.Interval)
 	}
 	resumed := catalog.State{RemoteRules: map[string]catalog.RemoteRule{}}

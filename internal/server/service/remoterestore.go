@@ -262,13 +262,13 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 
 // restoreJob returns the job that fills a medium from a copy.
 func (b *Backend) restoreJob(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, rec catalog.Medium, families *offsite.Families) catalog.RemoteJob {
-	markedOnly := q.All && !q.Versions && c.NeedsMarks() && b.cat.State().Cluster.Level >= catalog.LevelRules
+	markedOnly := q.All && !q.Versions && c.NeedsMarks()
 	j := catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
 		AllowHoles: q.AllowHoles, Versions: q.Versions && !c.Hidden || markedOnly, MarkedOnly: markedOnly,
 	}
 	// Under another name it is a second medium, like a clone. One with holes must give way to a better restore.
-	j.Locks = !q.NoLocks && q.NewName == "" && !q.AllowHoles && b.cat.State().Cluster.Level >= catalog.LevelLockedVersions
+	j.Locks = !q.NoLocks && q.NewName == "" && !q.AllowHoles
 	if q.NewName == "" { // A temporary parent would get that name too.
 		families.Prepare(&j, c)
 	}

@@ -48,11 +48,7 @@ func (b *Backend) restoreAccess(ctx context.Context, q *atollv1.RestoreFromRemot
 	case !strings.HasPrefix(rules, "{") || !json.Valid([]byte(rules)):
 		why = "they were too large for the store, or cannot be read"
 	default:
-		kept := rulesAtLevel(rules, b.cat.State().Cluster.Level)
-		if kept != rules {
-			notes = append(notes, fmt.Sprintf("%s has no Object Lock here: the format level does not allow it", m.Name))
-		}
-		settings.BucketRules.Set(m, kept)
+		settings.BucketRules.Set(m, rules)
 	}
 	if why != "" {
 		notes = append(notes, fmt.Sprintf("not restored: the bucket rules of %s: %s", m.Name, why))
@@ -75,17 +71,6 @@ func (b *Backend) noteRestored(ctx context.Context, m catalog.Medium, remote str
 			b.note(ctx, callEvent(m.Name, m.Kind, "%s, as its copy at remote %s says", change, remote))
 		}
 	}
-}
-
-// rulesAtLevel returns a bucket's rules without Object Lock if the format level lacks it. A store has the latest rules,
-// which may be newer than the copy.
-func rulesAtLevel(rules string, level int) string {
-	if level >= catalog.LevelObjectVersions {
-		return rules
-	}
-	live := catalog.Medium{State: catalog.MediumLive}
-	settings.BucketRules.Set(&live, rules)
-	return settings.BucketRules.Of(live.WithoutObjectLock())
 }
 
 // restoreKeys adds the access keys of a description, unless an earlier restore has. If the description

@@ -159,7 +159,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created, Salt: saved.Salt,
 	}
 	err := r.b.restoreSignOn(&u, saved)
-	err = cmp.Or(err, r.b.checkViewer(u), r.b.checkForeignUser(ctx, u))
+	err = cmp.Or(err, checkViewer(u), r.b.checkForeignUser(ctx, u))
 	if err != nil {
 		return err
 	}
@@ -271,11 +271,8 @@ func storeAt(st *catalog.State, address string) string {
 
 // checkVersionsRestore refuses a restore of earlier versions that a job could not carry out.
 func (b *Backend) checkVersionsRestore(q *atollv1.RestoreFromRemoteRequest) error {
-	switch {
-	case !q.Versions:
-		return nil
-	case q.AllowHoles:
+	if q.Versions && q.AllowHoles {
 		return fmt.Errorf("a restore with holes cannot include earlier versions: %w", atoll.ErrInvalid)
 	}
-	return b.requireLevelRules("a restore of earlier versions")
+	return nil
 }

@@ -86,11 +86,6 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 
 func hasS3Options(r catalog.Remote) bool { return r.Profile != "" || r.Proxy != "" || r.VirtualHost }
 
-// requireS3Options refuses options that an older server in the cluster would ignore.
-func (b *Backend) requireS3Options(what string) error {
-	return b.cat.State().RequireLevel(catalog.LevelS3Options, what, atoll.ErrVersion)
-}
-
 // purgeAge checks the age at which a prune purges deleted objects. With nil it purges none.
 func (b *Backend) purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
 	if asked == nil {
@@ -100,7 +95,7 @@ func (b *Backend) purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
 	if age < 0 {
 		return nil, fmt.Errorf("purge after a negative time: %w", atoll.ErrInvalid)
 	}
-	return &age, b.requireS3Options("purging")
+	return &age, nil
 }
 
 func plainAddress(address string) string { return path.Clean(strings.TrimPrefix(address, "file://")) }
@@ -129,15 +124,12 @@ func remoteMessage(r catalog.Remote) *atollv1.Remote {
 	return out
 }
 
-// checkAsOf refuses a view of a store's past that could still change, or that an older server would take for the present.
+// checkAsOf refuses a view of a store's past that could still change.
 func (b *Backend) checkAsOf(r catalog.Remote) error {
-	if r.AsOf.IsZero() {
-		return nil
-	}
 	if r.AsOf.After(b.cat.Clock().Now()) {
 		return fmt.Errorf("remote %q: %s is in the future: %w", r.Name, r.AsOf.Format(time.RFC3339), atoll.ErrInvalid)
 	}
-	return b.cat.State().RequireLevel(catalog.LevelRemoteLocks, "a remote as of a time", atoll.ErrVersion)
+	return nil
 }
 
 // AddRemote implements api.Remotes.
@@ -147,13 +139,8 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		return nil, err
 	}
 	st := b.cat.State()
-	if err := cmp.Or(st.RequireLevel(catalog.LevelRemotes, "a remote", atoll.ErrVersion), b.checkAsOf(r)); err != nil {
+	if err := b.checkAsOf(r); err != nil {
 		return nil, err
-	}
-	if hasS3Options(r) {
-		if err := b.requireS3Options("a profile, a proxy or --virtual-host"); err != nil {
-			return nil, err
-		}
 	}
 	for _, other := range st.Remotes {
 		if other.Name == r.Name {
@@ -294,7 +281,7 @@ func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*at
 	out := &atollv1.ListRemotesResponse{Summaries: remoteSummaries(st, now)}
 	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
 		m := remoteMessage(st.Remotes[name])
-		m.Scrub = scrubMessage(st, st.Remotes[name])
+		m.Scrub = scrubMessage(st.Remotes[name])
 		out.Remotes = append(out.Remotes, m)
 	}
 	for key, c := range st.RemoteCopies.All() {

@@ -58,5 +58,5 @@ func copyUsage(v, from *atollv1.Volume) {
 	v.MappedBytes, v.LogBytes, v.LiveBytes, v.Segments = from.MappedBytes, from.LogBytes, from.LiveBytes, from.Segments
 	v.CodedBytes, v.RawBytes, v.ReclaimableBytes, v.ShortSegments = from.CodedBytes, from.RawBytes, from.ReclaimableBytes, from.ShortSegments
 	v.Release, v.Versions, v.Last = from.Release, from.Versions, from.Last
-	v.Health = cmp.Or(from.Health, v.Health) // An older release does not say.
+	v.Health = cmp.Or(from.Health, v.Health)
 }

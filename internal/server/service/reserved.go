@@ -118,11 +118,6 @@ func (b *Backend) checkNewUser(ctx context.Context, name string) error {
 		return api.WithHint(fmt.Errorf("user name %q is reserved, because a gateway stores data under it: %w", name, atoll.ErrInvalid), "choose another name")
 	}
 	home := catalog.HomeOf(name)
-	if home != name {
-		if err := b.cat.State().RequireLevel(catalog.LevelEmailNames, `a user's name with "@"`, atoll.ErrUnsupported); err != nil {
-			return err
-		}
-	}
 	if other, err := b.userWithHome(ctx, home); err != nil {
 		return err
 	} else if other != "" && other != name {

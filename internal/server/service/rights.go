@@ -36,7 +36,7 @@ func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) er
 	if err := b.checkRow(ctx, who, request); err != nil {
 		return err
 	}
-	if err := cmp.Or(checkFields(request), b.checkBucketLevel(request)); err != nil {
+	if err := checkFields(request); err != nil {
 		return err
 	}
 	if err := b.guardLocks(ctx, who, request); err != nil {
@@ -361,7 +361,7 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 		if err := b.logins.BindKeys(ctx, who, v); err != nil {
 			return err
 		}
-		if who.Member == "" { // An older server would pass the URL on without binding its key.
+		if who.Member == "" { // Only the server that the client has called binds its key.
 			v.SharedUrl = b.opts.SharedURL(v)
 		}
 	}

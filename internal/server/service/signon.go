@@ -44,7 +44,7 @@ func (b *Backend) restoreSignOn(u *catalog.User, saved offsite.User) error {
 	if u.Name == catalog.Root {
 		return fmt.Errorf("root cannot be a user of single sign-on: %w", atoll.ErrInvalid)
 	}
-	return b.cat.State().RequireLevel(catalog.LevelSignOn, "single sign-on", atoll.ErrUnsupported)
+	return nil
 }
 
 func (r rights) endLogins(_ context.Context, q *atollv1.EndLoginsRequest) error {

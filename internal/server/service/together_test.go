@@ -31,7 +31,7 @@ func TestSnapshotAvailable(t *testing.T) {
 		if got[0].GetMedium() != "a" || got[1] != nil || got[2].GetMedium() != "b" || errs[0] != nil || errs[1] == nil || errs[2] != nil {
 			t.Errorf("together %v: versions %v, errors %v", together, got, errs)
 		}
-		if group := mediaset.CopyGroup(catalog.Cluster{Level: catalog.LevelRules}, "r", 3, got); (group.ID != "") != together || discarded != together {
+		if group := mediaset.CopyGroup("r", 3, got); (group.ID != "") != together || discarded != together {
 			t.Errorf("together %v: group %+v, probes discarded: %v", together, group, discarded)
 		}
 	}

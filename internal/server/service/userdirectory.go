@@ -30,9 +30,6 @@ func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User, adopt b
 	if err := b.CheckReserved(ctx, u.Directory, u.Name); err != nil {
 		return err
 	}
-	if err := b.cat.State().RequireLevel(catalog.LevelUserDirectory, "a user with a directory", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	if _, err := b.cat.User(ctx, u.Name); !errors.Is(err, atoll.ErrNotExist) {
 		return err // If the user exists, creating it says so.
 	}

@@ -40,7 +40,7 @@ func userMessage(u catalog.User) *atollv1.User {
 // CreateUser implements api.Users.
 func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) (*atollv1.User, error) {
 	u := catalog.User{Name: r.Name, Strict: r.Strict, Admin: r.Admin, Viewer: r.Viewer, Directory: r.Directory}
-	if err := cmp.Or(checkLoginName(r.Name), b.checkViewer(u)); err != nil {
+	if err := cmp.Or(checkLoginName(r.Name), checkViewer(u)); err != nil {
 		return nil, err
 	}
 	if r.Strict && r.Password == "" {
@@ -78,15 +78,15 @@ func explainOwner(err error) error {
 	return err
 }
 
-// checkViewer refuses a viewer who has another role too, or whom older servers would take for a plain user.
-func (b *Backend) checkViewer(u catalog.User) error {
+// checkViewer refuses a viewer who has another role too.
+func checkViewer(u catalog.User) error {
 	if !u.Viewer {
 		return nil
 	}
 	if u.Admin || u.Name == catalog.Root || u.Directory != "" {
 		return fmt.Errorf("user %q: a viewer cannot be an administrator or have a directory: %w", u.Name, atoll.ErrInvalid)
 	}
-	return b.cat.State().RequireLevel(catalog.LevelGrants, "a viewer", atoll.ErrUnsupported)
+	return nil
 }
 
 // checkLoginName refuses a name with which some gateway's clients could not log in. Earlier releases accepted such
@@ -143,7 +143,7 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 		if r.Admin != nil {
 			u.Admin = *r.Admin
 		}
-		if err := cmp.Or(checkLocal(u), checkNotAdmin(u), b.checkViewer(u)); err != nil {
+		if err := cmp.Or(checkLocal(u), checkNotAdmin(u), checkViewer(u)); err != nil {
 			return nil, err
 		}
 		if u.Strict && u.Hash == "" {

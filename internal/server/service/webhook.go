@@ -27,9 +27,6 @@ func (b *Backend) setWebhook(ctx context.Context, address string) error {
 	if !isHTTP || u.Hostname() == "" || len(address) > maxWebhookURL || strings.ContainsFunc(address, unicode.IsSpace) {
 		return fmt.Errorf("want an http:// or https:// URL without spaces, of at most %d bytes: %w", maxWebhookURL, atoll.ErrInvalid)
 	}
-	if err := b.cat.State().RequireLevel(catalog.LevelWebhook, "a webhook", atoll.ErrUnsupported); err != nil {
-		return err
-	}
 	return b.cat.SetWebhook(ctx, address, b.opts.Keys)
 }
 

@@ -263,17 +263,6 @@ func TestNearlyFullClusterReplacesADisk(t *testing.T) {
 	}
 }
 
-func TestNoSplitBeforeFinalize(t *testing.T) {
-	m := newModel(t, 1, 600, 600, 600)
-	m.st.Cluster.Level = catalog.LevelSplitCopysets - 1
-	m.write(300)
-	m.add("", 250)
-	down(m.st, 3, time.Hour)
-	if show(m.settle()) != "stuck 1" || len(m.st.Copysets) != 1 {
-		t.Errorf("the copysets are %v", m.st.Copysets)
-	}
-}
-
 func TestMoveYieldsToWrites(t *testing.T) {
 	for free, want := range map[int64]string{130: "", 100: "cancel 1 4", 70: "cancel 1 4, cancel 2 4"} {
 		st := cluster(4)
@@ -403,7 +392,7 @@ func TestSplitsAreFoundAgain(t *testing.T) {
 				slices.Sort(got)
 				slices.Sort(want)
 			}
-			if !root.Divided || !slices.Equal(got, want) || found.Depth() > m.st.CopysetOf(s.ID).Depth() {
+			if root.Halves == nil || !slices.Equal(got, want) || found.Depth() > m.st.CopysetOf(s.ID).Depth() {
 				t.Fatalf("segment %v is on %v, and found on %v at depth %d", s.ID, want, got, found.Depth())
 			}
 		}

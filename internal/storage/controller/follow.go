@@ -15,7 +15,7 @@ import (
 //	O5  Each time that a medium leaves a server, that server waits four times as long before the
 //	    next time, up to 64 delays. It forgets this forgetDelays after the last time.
 //	O6  A medium that was moved on request stays, until no sample has met O4 for holdDelays.
-//	O7  A medium follows only between two healthy servers, and not to an older release.
+//	O7  A medium follows only between two healthy servers.
 const (
 	busyRate      = 20
 	dominance     = 10
@@ -99,7 +99,7 @@ func FollowTarget(st *catalog.State, here atoll.UUID, member string, rec catalog
 		}
 	}
 	hasKey := !rec.Encrypted() || slices.Contains(to.Keys, rec.Key.KeyID())
-	capable := hasKey && to.Level >= catalog.LevelFollowClients && isGateway(to)
+	capable := hasKey && isGateway(to)
 	return to, capable && to.ID != here && !leaving(st, to) && healthy(st, to) && healthy(st, st.Processes[here])
 }
 

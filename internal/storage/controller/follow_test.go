@@ -77,7 +77,6 @@ func TestFollowTarget(t *testing.T) {
 	for name, change := range map[string]func(*pair){
 		"healthy":          func(*pair) {},
 		"gone":             func(p *pair) { p.there.Member = "c" },
-		"older":            func(p *pair) { p.there.Level-- },
 		"no gateway":       func(p *pair) { p.there.Roles = nil },
 		"stopping":         func(p *pair) { p.there.Duty.Leaving = true },
 		"primary stopping": func(p *pair) { p.here.Duty.Leaving = true },
@@ -88,7 +87,7 @@ func TestFollowTarget(t *testing.T) {
 	} {
 		p := pair{
 			here:  catalog.Process{ID: atoll.UUID{1}, Member: "a", Probes: true},
-			there: catalog.Process{ID: atoll.UUID{2}, Member: "b", Probes: true, Wire: "b:1", Level: catalog.LevelFollowClients, Roles: []string{gatewayRole}},
+			there: catalog.Process{ID: atoll.UUID{2}, Member: "b", Probes: true, Wire: "b:1", Roles: []string{gatewayRole}},
 			disk:  catalog.Node{Process: atoll.UUID{2}, Up: true, State: catalog.NodeActive},
 		}
 		change(&p)

@@ -48,8 +48,6 @@ func (s FoundSegment) misses(members, before []atoll.NodeID, listed func(atoll.N
 type FoundSet struct {
 	catalog.Copyset
 	Halves []FoundSet
-	// Divided says that a segment with several replicas needs the split, and not just one node's leftover.
-	Divided bool
 }
 
 // FoundSets tells which copysets have other members than a catalog from a backup says.
@@ -123,14 +121,10 @@ func guessMembers(st *catalog.State, segs []FoundSegment, listed func(atoll.Node
 
 // divide finds the members of a set, and halves it while they miss a segment.
 func divide(st *catalog.State, set catalog.Copyset, segs []FoundSegment, listed func(atoll.NodeID) bool) FoundSet {
-	out, missed := FoundSet{Copyset: set}, false
+	out := FoundSet{Copyset: set}
 	out.Nodes = foundMembers(set.Nodes, segs, listed)
 	replaceRemoved(st, out.Copyset, segs)
-	for _, s := range segs {
-		if s.misses(out.Nodes, set.Nodes, listed) {
-			missed, out.Divided = true, out.Divided || len(s.Holders) >= min(len(set.Nodes), 2)
-		}
-	}
+	missed := slices.ContainsFunc(segs, func(s FoundSegment) bool { return s.misses(out.Nodes, set.Nodes, listed) })
 	if !missed || len(segs) == 1 || set.Depth() >= catalog.MaxSplitDepth {
 		return out
 	}

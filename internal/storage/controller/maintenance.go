@@ -34,9 +34,6 @@ func JudgeAbsence(st *catalog.State, host string, voters []string, minReplicas i
 			a.Warnings = append(a.Warnings, fmt.Sprintf(`%s is down, and its repair waits too; if it is lost, run "atoll node drain %v"`, nodeNames(st, id), id))
 		}
 	}
-	if anyProcess(st, func(p catalog.Process) bool { return p.Level < catalog.LevelMaintenance }) {
-		a.Warnings = append(a.Warnings, "servers of older releases ignore maintenance; if one of them leads, it starts repair as usual")
-	}
 	if others := slices.DeleteFunc(st.Maintenance.Hosts(), func(h string) bool { return h == host }); len(others) > 0 && len(a.Obstacles) > 0 {
 		a.Obstacles = append(a.Obstacles, "hosts in maintenance count as down: "+strings.Join(others, ", "))
 	}

@@ -59,7 +59,6 @@ func TestJudgeAbsence(t *testing.T) {
 			cutLink(st, 3, 4)
 			cutLink(st, 4, 2, 3)
 		}, obstacle: "cannot be read", warning: "some media need 3 replicas"},
-		"an older server": {change: func(st *catalog.State) { st.Processes[atoll.UUID{9}] = catalog.Process{Level: 5} }, warning: "older releases"},
 		"a medium lacks replicas": {change: func(st *catalog.State) {
 			st.Defects[catalog.DefectKey{Code: catalog.DefectIncomplete}] = catalog.Defect{}
 		}, obstacle: "1 medium lacks"},

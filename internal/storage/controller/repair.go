@@ -249,7 +249,7 @@ func (r *repairer) left(set catalog.Copyset) (n int) {
 }
 
 // needs returns how many members of a set must be readable, as far as urgency goes. Shards from before
-// catalog.LevelSplitCopysets may lie among replicas, but that is no reason to copy all of those.
+// format level 7 may lie among replicas, but that is no reason to copy all of those.
 func (r *repairer) needs(set catalog.Copyset) int {
 	if set.Data == 0 && r.st.Copies[len(set.Nodes)] {
 		return 1

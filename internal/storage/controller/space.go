@@ -145,8 +145,7 @@ func (f *forecast) headroom(n catalog.Node) int64 {
 	return max(keep, 0) / 2
 }
 
-// overfills reports whether a move no longer fits, because writes have taken the space. The report of an
-// older server does not say how much it has copied, so its moves go on until it is full.
+// overfills reports whether a move no longer fits, because writes have taken the space.
 func (f *forecast) overfills(set catalog.Copyset, to catalog.Node) bool {
 	return f.held[holding{to.ID, set.ID}].Joining && f.toCopy(set, to.ID) > 0 && f.spare(to) < -f.headroom(to)/2
 }

@@ -28,7 +28,7 @@ func unit(n catalog.Node) int64 { return n.Report.Total / unitShare }
 // divisible reports whether a split of a set is possible now, and could make it smaller.
 func (r *repairer) divisible(set catalog.Copyset) bool {
 	size := r.space.sizes[set.ID]
-	allowed := r.st.Cluster.Level >= catalog.LevelSplitCopysets && len(set.Moves) == 0 && set.Depth() < catalog.MaxSplitDepth
+	allowed := len(set.Moves) == 0 && set.Depth() < catalog.MaxSplitDepth
 	return allowed && size.Bytes > 0 && !size.Single
 }
 

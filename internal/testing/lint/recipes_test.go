@@ -70,13 +70,13 @@ func TestRecipeOfSubresources(t *testing.T) {
 	}
 }
 
-// Older servers drop the fields of a bucket's rules that they do not know, so each has a level below which the frontend refuses it.
+// Older servers drop the fields of a bucket's rules that they do not know, so a new one has a level below which the frontend refuses it.
 func TestRecipeOfBucketRules(t *testing.T) {
-	withBuckets := []string{"Policy", "Public", "CORS", "Lifecycle", "Tags"} // Every server that has buckets knows these.
-	levels := map[string]string{"PublicACL": "LevelACLs", "Block": "LevelACLs", "Suspended": "LevelACLs", "ObjectLock": "LevelObjectVersions"}
+	atMinLevel := []string{"Policy", "Public", "CORS", "Lifecycle", "Tags", "PublicACL", "Block", "Suspended", "ObjectLock"}
+	levels := map[string]string{} // It has the name of each later field's constant.
 	frontend := readPlace(t, "internal/server/frontend/s3/s3.go")
 	for _, field := range fieldsOf(t, "internal/gateway/s3/buckets.go", "Rules") {
-		if !slices.Contains(withBuckets, field) && !strings.Contains(frontend, "RequireLevel(catalog."+levels[field]+",") {
+		if !slices.Contains(atMinLevel, field) && !strings.Contains(frontend, "RequireLevel(catalog."+levels[field]+",") {
 			t.Errorf("the field %s of Rules needs a format level in this test, and a check of that level in the frontend", field)
 		}
 	}

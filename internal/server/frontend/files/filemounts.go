@@ -574,11 +574,6 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 	if r.Remount {
 		return f.remount(r)
 	}
-	if fuse.IsExclusive(r.Flags) {
-		if err := f.env.Catalog.State().RequireLevel(catalog.LevelExclusive, "an exclusive mount", atoll.ErrUnsupported); err != nil {
-			return nil, err
-		}
-	}
 	m := newFileMount(mountRecord{r.Name, strings.Trim(r.Path, "/"), filepath.Clean(r.Dir), r.ReadOnly, r.Flags})
 	if err := f.preparePath(ctx, m); err != nil { // Another call may write the list as soon as m is in it.
 		return nil, err

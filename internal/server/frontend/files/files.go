@@ -78,7 +78,7 @@ type heldKey struct{}
 // ServeHTTP implements http.Handler.
 func (d *fileGateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isMount(r) && !mayMount(r) {
-		// This server must refuse, because a primary of an older release would treat the forwarded request as root's.
+		// The refusal needs no primary.
 		d.mount(w, r)
 		return
 	}
@@ -129,7 +129,7 @@ func hops(r *http.Request) int {
 	if !api.Forwarded(r.Context()) {
 		return 0
 	}
-	n, _ := strconv.Atoi(r.Header.Get(headerHops)) // An older release does not send the header.
+	n, _ := strconv.Atoi(r.Header.Get(headerHops)) // A forwarded request has made one at least.
 	return max(n, 1)
 }
 

@@ -26,7 +26,7 @@ func (f *Mounts) replicas(primary *route.Remote, handle atoll.UUID) *fuse.Replic
 	}
 }
 
-// locations lets a mount of another server do so. It returns nil for a version, and for an older release.
+// locations lets a mount of another server do so. It returns nil for a version, and if the mount has no handle.
 func (f *Mounts) locations(local *route.Local, handle atoll.UUID) *fuse.Locations {
 	if local.Open == nil || handle.IsZero() {
 		return nil

@@ -45,7 +45,7 @@ func TestLookupEndsWithItsDevice(t *testing.T) {
 		defer locations.Close()
 		f := &remoteDevice{Client: c, set: &followers{s: &Frontend{env: new(frontend.Env)}}, life: t.Context()}
 		f.replica.attachment = new(nbd.Attachment)
-		f.replica.Reader = locations.Reader(catalog.Process{Level: catalog.LevelLocate}, func(ctx context.Context) (net.Conn, error) {
+		f.replica.Reader = locations.Reader(catalog.Process{}, func(ctx context.Context) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})

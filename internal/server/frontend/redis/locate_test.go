@@ -30,7 +30,7 @@ func TestUnsuitableServers(t *testing.T) {
 	self := catalog.Process{Wire: "10.0.0.1:7401", Sentinel: catalog.Sentinel{Addr: "127.0.0.1:6380"}}
 	for what, change := range map[string]func(*catalog.Process){
 		"":                           func(*catalog.Process) {},
-		"an older release":           func(p *catalog.Process) { p.Sentinel = catalog.Sentinel{} },
+		"no Sentinel":                func(p *catalog.Process) { p.Sentinel = catalog.Sentinel{} },
 		"another machine's loopback": func(p *catalog.Process) { p.Wire = "10.0.0.2:7401" },
 		"TLS":                        func(p *catalog.Process) { p.Sentinel.TLS = true },
 		"a login":                    func(p *catalog.Process) { p.Sentinel.Login = true },
@@ -51,7 +51,7 @@ func TestSearchLearnsTheWinner(t *testing.T) {
 	servers, sentinel, none := []*route.Remote{primary, winner}, new(topology), lastResorts(new(catalog.State))
 	s := &search{head: catalog.Head{Process: primary.Process.ID}, elected: atoll.UUID{}.String()}
 	if sentinel.learn(s, &primary.Process, "") || s.choose(servers, "root", none) != primary {
-		t.Error("a primary of release 0.3.0 is passed over")
+		t.Error("a primary that names no winner is passed over")
 	}
 	if !sentinel.learn(s, &primary.Process, winner.Process.ID.String()) || s.choose(servers, "root", none) != winner {
 		t.Error("the winner is not asked")

@@ -96,7 +96,6 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	}
 	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, Threads: s.cfg.Threads, NewPoller: s.cfg.NewPoller}
-	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate, o.SetSource = s.peek, s.colocate, s.setSource
 	o.Origin, o.Flushed, o.Replaced = mediaset.Origin, s.noteFlush, s.noteReplaced
 	var policy listen.Policy // It holds for the ports of databases and of the Sentinel too.

@@ -17,7 +17,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/cluster/auth"
@@ -359,18 +358,6 @@ func testSwapRefused(t *testing.T) {
 	refused(beside, `-TRYAGAIN the databases were not swapped: "db4" is busy with a script`)
 	c.want("v", "GET k")
 	endScript()
-
-	older := second.Env().Session().Process()
-	older.ID, older.Host, older.Wire, older.FollowsSwaps = atoll.UUID{}, "older", "", false
-	session, err := first.Env().Catalog.OpenSession(ctx, older)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer session.Close(ctx)
-	eventually(t, "the older server is known", func() bool { return first.Env().Catalog.State().Processes[session.ID()].Host == "older" })
-	c.send("SWAPDB 0 3")
-	refused(c, "-ERR the databases were not swapped: server older ("+older.API+") runs an older release")
-	c.want("v", "GET k")
 }
 
 // Each user swaps only their own databases.

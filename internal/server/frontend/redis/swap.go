@@ -34,9 +34,6 @@ var errNotMoved = errors.New("cannot be moved here")
 func (s *Frontend) swap(ctx context.Context, user, first, second string) error {
 	a, b := request(user, first), request(user, second)
 	a.Follows, b.Follows, b.Placement = true, true, route.PreferHere
-	if err := s.checkServersFollowSwaps(); err != nil {
-		return err
-	}
 	if exist, err := s.createMissing(ctx, a, b); err != nil || !exist {
 		return err
 	}
@@ -63,17 +60,6 @@ func (s *Frontend) revisions(ctx context.Context, user string, names []string) (
 		paths[i] = request(user, name).Name
 	}
 	return s.env.Catalog.NameRevisions(ctx, paths)
-}
-
-// checkServersFollowSwaps refuses while a server runs that could open a database under the name that
-// it had before a swap, and serve it so.
-func (s *Frontend) checkServersFollowSwaps() error {
-	for _, p := range s.env.Catalog.State().Processes {
-		if p.API != "" && !p.FollowsSwaps {
-			return fmt.Errorf("server %s (%s) runs an older release; upgrade it first: %w", p.Host, p.API, atoll.ErrVersion)
-		}
-	}
-	return nil
 }
 
 // createMissing authorizes two requests, and creates one database if only the other exists. It

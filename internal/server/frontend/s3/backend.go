@@ -121,9 +121,6 @@ func (b backend) loadBucket(ctx context.Context, name string) (bucket gateway.Bu
 	if errors.Is(err, atoll.ErrInvalid) || err == nil && !isBucket(m) {
 		err = fmt.Errorf("bucket %q: %w", name, atoll.ErrNotExist)
 	}
-	if err == nil {
-		err = b.env.Catalog.State().RequireLevel(catalog.LevelS3, "a bucket", atoll.ErrUnsupported)
-	}
 	if err != nil {
 		return bucket, err
 	}

@@ -74,7 +74,7 @@ func (f *Frontend) expireUntil(ctx context.Context) {
 // dueBuckets returns the buckets of a periodic pass. Every gateway tries those with rules, and the primary acts.
 func (f *Frontend) dueBuckets(ctx context.Context) map[string]bool {
 	names := f.expiry.take(&f.expiry.used)
-	if !f.env.Gateway || f.env.Catalog.State().Cluster.Level < catalog.LevelS3 {
+	if !f.env.Gateway {
 		return names
 	}
 	err := f.env.Catalog.EachMedium(ctx, catalog.KindFS, func(m catalog.Medium) {

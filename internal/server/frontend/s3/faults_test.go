@@ -81,6 +81,6 @@ func (c *cluster) former(t *testing.T, b client) {
 		rec, err := cat.MediumByName(t.Context(), name)
 		noError(t, err)
 		wantEqual(t, name+" being a bucket", rec.Props[api.BucketProperty], "")
-		wantEqual(t, "the level of "+name, ingest.LayoutOf(cat, rec).Level, catalog.LevelS3)
+		wantEqual(t, "the level of "+name, ingest.LayoutOf(rec).Level, catalog.LevelS3)
 	}
 }

@@ -24,7 +24,7 @@ func (c *cluster) lockedBucket(t *testing.T, name string) client {
 	b := c.alice
 	b.t, b.bucket = t, name
 	b.want(200, "PUT", "", "", "X-Amz-Bucket-Object-Lock-Enabled", "true")
-	wantEqual(t, "the level of an unused bucket's copies", ingest.LayoutOf(c.primary.Env().Catalog, c.record(t, name)).Level, catalog.LevelObjectVersions)
+	wantEqual(t, "the level of an unused bucket's copies", ingest.LayoutOf(c.record(t, name)).Level, catalog.LevelObjectVersions)
 	b.at(c.primary).want(200, "GET", "?object-lock", "")
 	return b
 }
@@ -79,7 +79,7 @@ func TestObjectLockOutlastsCredentials(t *testing.T) {
 		refused(c.root.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "backups"}))
 		refused(c.root.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "backups@empty"}))
 		rec := c.record(t, "backups")
-		layout := ingest.LayoutOf(cat, rec)
+		layout := ingest.LayoutOf(rec)
 		wantEqual(t, "the level of copies", layout.Level, catalog.LevelObjectVersions)
 		b.at(c.primary).wantContent(strict, "d/strict")
 		media := c.primary.Env().Media.(*mediaset.Set)
@@ -98,7 +98,7 @@ func TestObjectLockOutlastsCredentials(t *testing.T) {
 		ok(c.root.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "backups@full", Name: "clone"}))
 		b.in("backups--at--full").wantContent(strict, "d/strict")
 		b.in("clone").want(403, "DELETE", strict, "")
-		wantEqual(t, "the level of the clone's copies", ingest.LayoutOf(cat, c.record(t, "clone")).Level, catalog.LevelObjectVersions)
+		wantEqual(t, "the level of the clone's copies", ingest.LayoutOf(c.record(t, "clone")).Level, catalog.LevelObjectVersions)
 		ok(c.root.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone", Now: true}))
 
 		clienttest.Eventually(t, "each override has one event", func() bool {
@@ -152,7 +152,7 @@ func TestRestoredCopyKeepsObjectLock(t *testing.T) {
 		fresh.restore(t, &atollv1.RestoreFromRemoteRequest{Live: true})
 		fresh.resumeAccess(t)
 		wantLocked(t)(fresh.root.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "backups"}))
-		wantEqual(t, "the level of copies", ingest.LayoutOf(fresh.primary.Env().Catalog, fresh.record(t, "backups")).Level, catalog.LevelObjectVersions)
+		wantEqual(t, "the level of copies", ingest.LayoutOf(fresh.record(t, "backups")).Level, catalog.LevelObjectVersions)
 		b.at(fresh.primary).wantContent(locked, "k")
 		b.at(fresh.primary).want(403, "DELETE", locked, "")
 	})

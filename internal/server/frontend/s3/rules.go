@@ -68,9 +68,6 @@ func (b backend) bucketIn(m catalog.Medium) (bucket gateway.Bucket, err error) {
 	if !isBucket(m) {
 		return bucket, api.WithHint(fmt.Errorf("%q is no bucket: %w", m.Name, atoll.ErrInvalid), `"atoll s3 bucket enable" makes a file system one`)
 	}
-	if err := b.env.Catalog.State().RequireLevel(catalog.LevelS3, "a bucket", atoll.ErrUnsupported); err != nil {
-		return bucket, err
-	}
 	bucket = bucketOf(m)
 	bucket.Rules, err = rulesOf(m)
 	return bucket, err

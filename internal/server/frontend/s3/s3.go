@@ -17,7 +17,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/host"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
@@ -78,12 +77,6 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	f.gateway = gateway.New(gateway.Options{
 		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Log: env.Log,
 		Healthy: f.cfg.Healthy, Locations: env.Locations, MinReplicaRead: env.MinReplicaRead,
-		CheckACLLevel: func() error {
-			return env.Catalog.State().RequireLevel(catalog.LevelACLs, "a bucket's ACL or public access block", atoll.ErrUnsupported)
-		},
-		CheckVersionLevel: func() error {
-			return env.Catalog.State().RequireLevel(catalog.LevelObjectVersions, "object versioning", atoll.ErrUnsupported)
-		},
 		LongestLock: func() time.Duration { return env.Catalog.State().Overrides.MaxLock },
 		Clock:       env.Catalog.Clock(), Note: f.note, Count: f.count, Hold: f.hold, Attempt: env.Auth.Attempt,
 	})
