@@ -36,7 +36,7 @@ const (
 const (
 	// FenceWait is how long a recovering owner waits for every copy to answer.
 	FenceWait = 2 * time.Second
-	// RequestTimeout is the longest that a request to a node may take.
+	// RequestTimeout is how long a request may wait for a node that makes no progress.
 	RequestTimeout = 10 * time.Second
 )
 

@@ -111,7 +111,7 @@ func (ch *Chain) Waited(hop int) (d time.Duration, waits bool) {
 func (ch *Chain) expect(i int, hop Hop) error {
 	conn, size := ch.conns[i], ch.vec.Size()
 	hop.Append.chain, hop.Append.hop = ch, i
-	_, id, _, err := conn.register(mExpect, size+minCost, hop.Append, nil)
+	_, id, _, err := conn.register(mExpect, &hop.Client.activity, size+minCost, hop.Append, nil)
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func pingAll(conns []*conn, patience time.Duration, deadline time.Time) bool {
 
 // roundTrip sends a ping and waits for its answer.
 func (c *conn) roundTrip(timeout time.Duration) error {
-	k, id, _, err := c.register(mPing, 0, nil, nil)
+	k, id, _, err := c.register(mPing, nil, 0, nil, nil)
 	if err != nil {
 		return err
 	}

@@ -19,8 +19,8 @@ import (
 // Errors that the node reports keep their kind and text. In addition:
 // ErrUnreachable when there is no connection or it was lost (then the outcome is
 // unknown), ErrIdentity when the address belongs to another cluster, node or
-// disk, ErrTimeout when the context ended or atoll.RequestTimeout passed
-// (outcome unknown), ErrBusy for an Append when too much is outstanding,
+// disk, ErrTimeout when the context ended or the request is overdue
+// (L11; outcome unknown), ErrBusy for an Append when too much is outstanding,
 // ErrClosed after Close. All methods may be called concurrently.
 type Client struct {
 	links       []*link
@@ -28,6 +28,7 @@ type Client struct {
 	node        atoll.NodeID
 	incarnation atoll.UUID
 	release     func()
+	activity    activity
 }
 
 var _ Node = (*Client)(nil)
@@ -99,7 +100,7 @@ func (c *Client) Append(a *Append) {
 	}
 	vec, alone := a.Vec.Retain(), a.Alone
 	// From here on a may come back at any time and is not looked at any more.
-	_, id, _, err := conn.register(mAppend, size+minCost, a, nil)
+	_, id, _, err := conn.register(mAppend, &c.activity, size+minCost, a, nil)
 	if err != nil {
 		vec.Release()
 		c.refuse(a, err)
@@ -158,6 +159,9 @@ func (c *Client) call(ctx context.Context, m method, l *link, r *request, buf *h
 		h.stripes = conn.chooseStripes(m, h.payload+room)
 	}
 	r.node, r.incarnation, r.timeout = c.node, c.incarnation, atoll.RequestTimeout
+	if conn.cancels.Load() {
+		r.timeout = MaxQueueTime
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		r.timeout = min(r.timeout, time.Until(deadline))
 	}
@@ -187,7 +191,7 @@ func (c *Client) reserve(ctx context.Context, m method, l *link, cost int, dst [
 		if err != nil {
 			return nil, nil, err
 		}
-		k, _, room, err := conn.register(m, cost, nil, dst)
+		k, _, room, err := conn.register(m, &c.activity, cost, nil, dst)
 		if err == nil {
 			return conn, k, nil
 		}
@@ -365,8 +369,7 @@ func (c *Client) Stat(ctx context.Context) (Stat, error) {
 	return res.stat, nil
 }
 
-// Verify implements Node. It takes as long as the node needs, but at most
-// atoll.RequestTimeout.
+// Verify implements Node.
 func (c *Client) Verify(ctx context.Context, seg atoll.SegmentID) (VerifyResult, error) {
 	res, err := c.simple(ctx, mVerify, request{seg: seg})
 	if err != nil {

@@ -29,6 +29,7 @@ type conn struct {
 	receiving *call
 	progress  atomic.Uint64 // counts reads that gave bytes
 	chains    atomic.Bool   // The server has announced featureChains.
+	cancels   atomic.Bool   // It has announced featureCancel.
 
 	name        atoll.UUID // Its stripes repeat it to the server.
 	stripes     *stripes
@@ -72,8 +73,9 @@ type call struct {
 	dropped bool // the caller wants the result no more
 	cost    int
 	start   time.Time
-	app     *Append // of an append
-	dst     []byte  // of a read
+	node    *activity // It is nil if the call is for no node.
+	app     *Append   // of an append
+	dst     []byte    // of a read
 	buf     *host.Buffer
 	res     response
 	err     error
@@ -239,6 +241,7 @@ func (c *conn) hello(stream net.Conn) error {
 	}
 	c.choice.agreed.Store(int32(min(w.stripes, c.link.o.stripes)))
 	c.chains.Store(w.features&featureChains != 0)
+	c.cancels.Store(w.features&featureCancel != 0)
 	c.mu.Lock()
 	c.mu.up = true
 	c.mu.window = max(w.window, 2*maxPayload)
@@ -302,7 +305,7 @@ func (c *conn) watch(ctx context.Context) {
 			c.kill(fmt.Errorf("reach %s: idle: %w", c.link.o.addr, ErrInterrupted))
 			return
 		}
-		c.expire(time.Now().Add(-atoll.RequestTimeout))
+		c.expire(time.Now())
 	}
 }
 
@@ -325,7 +328,7 @@ func (c *conn) usage(before uint64, unused int) (busy bool, total uint64, ticks 
 	return c.mu.count > 0, c.mu.total, 0
 }
 
-// expire ends calls that started before t.
+// expire ends the calls that are overdue at t.
 func (c *conn) expire(t time.Time) {
 	c.endAll(fmt.Errorf("wait for %s: %w", c.link.o.addr, atoll.ErrTimeout), t)
 }
@@ -333,12 +336,12 @@ func (c *conn) expire(t time.Time) {
 // failAll ends every call. The receiver no longer runs.
 func (c *conn) failAll(err error) { c.endAll(err, time.Time{}) }
 
-// endAll ends the waiting calls that started before t, or all if t is zero.
+// endAll ends the waiting calls that are overdue at t, or all if t is zero.
 func (c *conn) endAll(err error, t time.Time) {
 	var apps []*Append
 	c.mu.Lock()
 	for _, k := range c.mu.calls {
-		if k.state != waiting || !t.IsZero() && !k.start.Before(t) {
+		if k.state != waiting || !t.IsZero() && !k.overdue(t) {
 			continue
 		}
 		if k.app != nil {
@@ -360,7 +363,7 @@ func (c *conn) endAll(err error, t time.Time) {
 // register takes a slot for a request, or reports why not: ErrUnreachable after
 // the end, ErrBusy when as much is outstanding as may be; then the channel is
 // closed when there may be room.
-func (c *conn) register(m method, cost int, app *Append, dst []byte) (*call, uint64, <-chan struct{}, error) {
+func (c *conn) register(m method, node *activity, cost int, app *Append, dst []byte) (*call, uint64, <-chan struct{}, error) {
 	if m != mList {
 		c.link.uses.Add(1)
 	}
@@ -380,7 +383,7 @@ func (c *conn) register(m method, cost int, app *Append, dst []byte) (*call, uin
 	}
 	k := c.slotLocked()
 	k.method, k.state, k.cost, k.app, k.dst = m, waiting, cost, app, dst
-	k.start = time.Now()
+	k.node, k.start = node, time.Now()
 	c.mu.used += cost
 	c.mu.count++
 	c.mu.total++
@@ -446,9 +449,15 @@ func (c *conn) await(ctx context.Context, k *call) (response, *host.Buffer, erro
 		stopped = fmt.Errorf("wait for %s: %w: %w", c.link.o.addr, atoll.ErrTimeout, ctx.Err())
 		c.drop(k)
 	}
+	if stopped != nil || errors.Is(k.err, atoll.ErrTimeout) {
+		c.sendCancel(k.id())
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	res, buf, err := k.res, k.buf, k.err
+	if err == nil && stopped == nil && k.node != nil {
+		k.node.completed(k.method)
+	}
 	if stopped != nil {
 		buf.Release()
 		buf, err = nil, stopped

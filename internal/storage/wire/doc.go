@@ -51,6 +51,9 @@
 //	    each with its own goroutines. Frames stay on the connection, whose receiver
 //	    takes their pieces in order. A stripe reads one piece ahead, so it drops
 //	    nothing and cannot deadlock. If it breaks or stalls, the connection does.
+//	L11 A request waits for as long as its node completes others, up to
+//	    MaxQueueTime. When a client gives up one that is no append, it tells the
+//	    server, which does not start it, or ends its context.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
 // taken while another is held, but for a stripe's sender.mu under its connection's.

@@ -45,7 +45,8 @@ import (
 //	 0     2  code, 0 = welcome
 //	 2     2  length of the error's text
 //	 4     1  version to use from now on
-//	 5     1  features: bit 0 = takes EXPECT and PART. Others 0, and ignored
+//	 5     1  features: bit 0 = takes EXPECT and PART, bit 1 = takes CANCEL.
+//	           Others 0, and ignored
 //	 6     1  stripes that the connection may have, at most 16; 0 up to 0.4.0
 //	 7     1  0
 //	 8     4  bytes that the client may have outstanding
@@ -73,6 +74,9 @@ import (
 //	28     2  first block of the payload within the batch
 //	30     2  n, 1 to 5
 //	32   4*n  nodes: the receiver, then those to forward to
+//
+// CANCEL (type 3) has no body and no answer. It has the id of a request that the
+// client has given up, and which the server still answers.
 //
 // PING (type 2) has no body. An answer to it with id 0 may come at any time, and
 // may have a body: the bytes that the server has memory for (4). Releases up to
@@ -135,6 +139,7 @@ const (
 	flagSum = 1 << 0
 
 	featureChains = 1 << 0
+	featureCancel = 1 << 1
 
 	createReserve = 1 << 0
 	createReclaim = 1 << 1
@@ -155,6 +160,7 @@ type method uint8
 const (
 	mHello   method = 1
 	mPing    method = 2
+	mCancel  method = 3
 	mAppend  method = 16
 	mCreate  method = 17
 	mFence   method = 18
@@ -182,6 +188,8 @@ func (m method) String() string {
 		return "hello"
 	case mPing:
 		return "ping"
+	case mCancel:
+		return "cancel"
 	}
 	names := [...]string{"append", "create", "fence", "extend", "seal", "read", "fetch",
 		"index", "repair", "discard", "delete", "list", "stat", "verify", "expect", "part"}
@@ -367,7 +375,7 @@ func (r *request) size() int { return requestSize + runSize*len(r.runs) }
 
 func (r *request) encode(p []byte) {
 	le.PutUint32(p[0:], uint32(r.node))
-	le.PutUint32(p[4:], uint32(min(max(r.timeout, 0), atoll.RequestTimeout)/time.Microsecond))
+	le.PutUint32(p[4:], uint32(min(max(r.timeout, 0), MaxQueueTime)/time.Microsecond))
 	copy(p[8:24], r.incarnation[:])
 	putSegment(p[24:], r.seg)
 	le.PutUint64(p[40:], uint64(r.epoch))
@@ -383,7 +391,7 @@ func (r *request) decode(m method, p []byte) error {
 		return shortBody(m, len(p))
 	}
 	r.node = atoll.NodeID(le.Uint32(p))
-	r.timeout = min(time.Duration(le.Uint32(p[4:]))*time.Microsecond, atoll.RequestTimeout)
+	r.timeout = min(time.Duration(le.Uint32(p[4:]))*time.Microsecond, MaxQueueTime)
 	copy(r.incarnation[:], p[8:24])
 	r.seg = getSegment(p[24:])
 	r.epoch = atoll.Epoch(le.Uint64(p[40:]))

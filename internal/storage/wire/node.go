@@ -19,7 +19,7 @@ const Reclaim atoll.BlockNo = 1 << 30
 // Node is a storage node as writers, readers and the controller see it: the
 // node itself when it lives in this process, or a connection to it. Both behave
 // alike. All methods may be called concurrently; every wait ends with the
-// context or after atoll.RequestTimeout.
+// context, or once the node has completed nothing for atoll.RequestTimeout.
 //
 // A node knows segments and epochs, nothing of media, names or paths.
 type Node interface {

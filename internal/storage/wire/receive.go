@@ -186,6 +186,9 @@ func (c *conn) finishAppend(k *call, err error) {
 	if err != nil {
 		a.Err = c.unreachable(err)
 	}
+	if a.Err == nil {
+		k.node.completed(k.method)
+	}
 	c.link.o.metrics.called(k.method, a.Err, k.start)
 	c.mu.Lock()
 	c.freeLocked(k)

@@ -35,8 +35,8 @@ type ServerOptions struct {
 	StripeMemory *budget.Share
 
 	Window   int           // bytes outstanding per connection; 0 = 64 MiB
-	Requests int           // requests outstanding per connection; 0 = 1024
-	Workers  int           // requests other than appends that run at once per connection; 0 = 32
+	Requests int           // requests outstanding per connection; 0 = 4096
+	Workers  int           // reads and copies that run at once per connection; 0 = 32
 	Conns    int           // connections; 0 = 1024
 	Stripes  int           // stripes per connection (L10); all together are at most Conns
 	Hello    time.Duration // how long a new connection has to identify itself; 0 = 5 s
@@ -60,7 +60,7 @@ func (o *ServerOptions) setDefaults() {
 		}
 	}
 	number(&o.Window, 64<<20)
-	number(&o.Requests, 1024)
+	number(&o.Requests, 4096)
 	number(&o.Workers, 32)
 	number(&o.Conns, 1024)
 	o.Stripes = min(max(o.Stripes, 0), maxStripes)

@@ -28,15 +28,14 @@ type session struct {
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
 
-	jobs  []*job        // by index, as many as there may be; nil until needed
-	made  int           // jobs made; of the receiver
-	free  chan *job     // jobs not in use
-	done  chan *Append  // from nodes; has room for every job
-	work  chan *job     // to workers; has room for every job
-	stop  chan struct{} // closed when no more jobs come
-	idle  atomic.Int32  // workers that wait
-	count int           // workers
-	wg    sync.WaitGroup
+	jobs []*job        // by index, as many as there may be; nil until needed
+	made int           // jobs made; of the receiver
+	free chan *job     // jobs not in use
+	done chan *Append  // from nodes; has room for every job
+	stop chan struct{} // closed when no more jobs come
+	wg   sync.WaitGroup
+
+	general, bookkeeping workers
 
 	appends  atomic.Int64  // with nodes
 	used     atomic.Int64  // bytes outstanding
@@ -70,6 +69,7 @@ type job struct {
 	node   Node
 	buf    *host.Buffer // payload of the request
 	cost   int
+	caller caller
 	stripe stripeMask // The answer's payload goes there.
 }
 
@@ -79,9 +79,11 @@ func newSession(s *Server, raw net.Conn) *session {
 		jobs: make([]*job, s.o.Requests),
 		free: make(chan *job, s.o.Requests),
 		done: make(chan *Append, s.o.Requests),
-		work: make(chan *job, s.o.Requests),
 		stop: make(chan struct{}),
 		room: make(chan struct{}, 1),
+
+		general:     workers{work: make(chan *job, s.o.Requests), limit: s.o.Workers},
+		bookkeeping: workers{work: make(chan *job, s.o.Requests), limit: MaxBookkeeping},
 	}
 	c.out.wake = make(chan struct{}, 1)
 	c.out.metrics = s.o.Metrics
@@ -117,7 +119,8 @@ func (c *session) run() {
 		c.kill()
 	}
 	c.srv.batches.abandon(func(b *assembly) bool { return b.session == c })
-	close(c.work)
+	close(c.general.work)
+	close(c.bookkeeping.work)
 	c.wg.Wait()
 	c.ended.Store(true)
 	close(c.stop)
@@ -189,9 +192,9 @@ func (c *session) hello() (joined bool, err error) {
 	if err := m.decode(body); err != nil {
 		return false, err
 	}
-	w := welcome{version: version, window: o.Window, requests: o.Requests, stripes: o.Stripes, cluster: o.Cluster, process: o.Process}
+	w := welcome{version: version, features: featureCancel, window: o.Window, requests: o.Requests, stripes: o.Stripes, cluster: o.Cluster, process: o.Process}
 	if o.Forward != nil {
-		w.features = featureChains
+		w.features |= featureChains
 	}
 	switch {
 	case m.cluster != o.Cluster:
@@ -236,6 +239,8 @@ func (c *session) receive() error {
 		case mPing:
 			c.hasParts.Store(false)
 			c.pong(h.id)
+		case mCancel:
+			c.cancelJob(h.id)
 		case mPart:
 			err = c.receivePart(&h, body)
 		default:
@@ -265,6 +270,7 @@ func (c *session) request(h *header, body []byte) error {
 		return err
 	}
 	j.method, j.id, j.stripe, j.start = h.method, h.id, h.stripes, time.Now()
+	j.caller.reset()
 	refused := c.prepare(j, h)
 	j.cost = minCost + h.payload + answerRoom(j)
 	if err := c.reserve(j.cost); err != nil {
@@ -549,38 +555,13 @@ func (c *session) flush() {
 	}
 }
 
-// start gives a job to a worker, and makes one if none is idle and there may be
-// more. It does not wait: work has room for every job.
-func (c *session) start(j *job) {
-	if c.idle.Load() <= int32(len(c.work)) && c.count < c.srv.o.Workers {
-		c.count++
-		c.wg.Go(c.worker)
-	}
-	c.work <- j
-}
-
-func (c *session) worker() {
-	for {
-		c.idle.Add(1)
-		j, ok := <-c.work
-		c.idle.Add(-1)
-		if !ok {
-			return
-		}
-		j.res = response{}
-		buf := c.execute(j, &j.res)
-		c.answer(j, buf)
-		c.out.signal()
-	}
-}
-
-// execute runs a request on its node. Nothing of a dead connection is started.
+// execute runs a request on its node. Nothing is started for a caller that has gone.
 func (c *session) execute(j *job, r *response) *host.Buffer {
 	left := j.req.timeout - time.Since(j.start)
 	if j.req.timeout == 0 {
 		left = atoll.RequestTimeout
 	}
-	if c.ctx.Err() != nil || left <= 0 {
+	if c.ctx.Err() != nil || left <= 0 || j.caller.hasLeft() {
 		r.err = fmt.Errorf("%v waited for %v: %w", j.method, time.Since(j.start), atoll.ErrTimeout)
 		return nil
 	}
@@ -591,7 +572,7 @@ func (c *session) execute(j *job, r *response) *host.Buffer {
 	if j.method == mRead {
 		return c.read(ctx, j, r)
 	}
-	ctx, cancel := context.WithTimeout(ctx, left)
+	ctx, cancel := j.caller.context(ctx, left)
 	defer cancel()
 	return c.perform(ctx, j, r)
 }
