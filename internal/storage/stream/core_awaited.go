@@ -12,6 +12,9 @@ import (
 // A wait for a node goes on across retries until the writer acknowledges a batch. So a node whose connections keep
 // breaking stalls like one that is silent, and a silent server costs one replica timeout however many disks it has.
 
+// siblingWait is how long a node has to answer before the wait for another node of its server counts against it.
+const siblingWait = time.Second
+
 // nodeWait is the wait for a node whose request was lost or given up.
 type nodeWait struct {
 	since  time.Duration // The wait began at this time of writerCore.awake.
@@ -20,7 +23,7 @@ type nodeWait struct {
 
 // await notes that a request has ended without the node's answer.
 func (c *writerCore) await(node atoll.NodeID, asked time.Duration, server bool) {
-	began := max(asked, c.awake-c.cfg.nodes.silence(node))
+	began := max(asked, c.awake-c.cfg.nodes.sinceAppend(node))
 	c.awaited[node] = nodeWait{c.awaitedSince(node, began, false), server}
 }
 
@@ -59,13 +62,13 @@ func (c *writerCore) pass(d time.Duration) {
 }
 
 // requestFailed reports a node whose request ended with an error. A delay becomes a stall after the replica timeout,
-// or after twice that if the node completes other writers' appends but none of this one's.
+// or after twice that if the node completes other writers' appends while this one's connections keep breaking.
 func (c *writerCore) requestFailed(node atoll.NodeID, asked time.Duration, err error) {
 	if isDelay(err) {
 		connection := errors.Is(err, wire.ErrInterrupted)
 		c.await(node, asked, connection)
 		waited := c.awake - c.awaitedSince(node, c.awake, connection)
-		timedOut := min(waited, c.cfg.nodes.silence(node)) >= c.cfg.stall || waited >= 2*c.cfg.stall
+		timedOut := min(waited, c.cfg.nodes.sinceAppend(node)) >= c.cfg.stall || connection && waited >= 2*c.cfg.stall
 		stalled := timedOut || c.cfg.nodes.expendable(node, true)
 		if stalled && connection {
 			err = fmt.Errorf("%w: %w", err, errServerStalled)

@@ -29,7 +29,7 @@ type recoverCore struct {
 	seg     atoll.SegmentID
 	nodes   []atoll.NodeID
 	copies  [atoll.MaxCopies]recoverCopy
-	waited  bool // atoll.FenceWait has passed
+	waited  bool // atoll.FenceWait has passed, and no silent replica is merely busy
 	forced  bool // an operator accepts a lone answer that is not Clean
 	decided bool
 	length  atoll.BlockNo

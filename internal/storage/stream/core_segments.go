@@ -22,6 +22,7 @@ func (c *writerCore) copyFailed(copy int, asked time.Duration, err error) {
 // suspect reports a node and gives up a next segment on it.
 func (c *writerCore) suspect(node atoll.NodeID, err error) {
 	c.failures++
+	c.setback = c.setback || !isNoSpace(err)
 	c.failed = append(c.failed, failure{node, c.failures})
 	if len(c.failed) > 2*atoll.MaxCopies {
 		c.failed = slices.Delete(c.failed, 0, 1)
@@ -215,6 +216,9 @@ func (c *writerCore) confirmed(ev event) {
 }
 
 func (c *writerCore) nextIsReady() {
+	if c.cur == nil && c.awake-c.next.since >= briefSilence {
+		c.progressed(c.now)
+	}
 	c.next.state, c.next.since = segReady, c.awake
 	c.tries, c.lastErr = 0, nil
 }
@@ -251,9 +255,12 @@ func (c *writerCore) wantSegment() {
 	if len(c.sealing) >= maxSegments {
 		return
 	}
+	if c.setback {
+		c.replaced, c.setback = c.replaced+1, false
+	}
 	c.segs++
 	c.next = &coreSeg{no: c.segs, state: segRegistering, failures: c.failures}
-	c.emit(effect{kind: fxRegister, seg: c.segs, need: c.demand()})
+	c.emit(effect{kind: fxRegister, seg: c.segs, need: c.demand(), retry: c.replaced > maxReplaced})
 }
 
 // turnOver seals the current segment when it is full, unused or asked to be,

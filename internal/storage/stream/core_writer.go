@@ -11,7 +11,7 @@ import (
 const (
 	maxEntries  = 4096            // entries that the core holds at once
 	maxSegments = 6               // segments of one writer not yet done with
-	maxSetbacks = 5               // times that the limits for copies are doubled
+	maxReplaced = 2               // segments that may replace failed ones before further ones count as retries
 	shortRoll   = 5 * time.Second // least life of a segment with too few copies
 )
 
@@ -19,8 +19,6 @@ const (
 type coreConfig struct {
 	timeout  time.Duration // An entry fails after this long without progress.
 	stall    time.Duration // A node that is silent for this long has failed.
-	hard     time.Duration // Another node may take its place after this, when other replicas answered.
-	silent   time.Duration // the same when no copy answered
 	idle     time.Duration // an unused segment is sealed after this; 0 = never
 	retry    time.Duration // first pause between tries to get a segment
 	retryMax time.Duration
@@ -72,7 +70,8 @@ type writerCore struct {
 	failed   []failure // latest failures of nodes
 	failures int       // ever
 	tries    int       // to get a segment, without success
-	setbacks int       // see patient
+	replaced int       // This many segments were asked for after a failure, since the last acknowledgement.
+	setback  bool      // A node has failed since the last segment was asked for.
 	retryAt  time.Duration
 	lastErr  error // why there is no segment
 	lastUse  time.Duration
@@ -127,6 +126,7 @@ type coreSeg struct {
 	checked  hostCheck
 
 	lookAt    time.Duration // The core judges its replicas again at this time of awake.
+	reportAt  time.Duration // It reports a stalled replica that it keeps again at this time of awake.
 	tentative bool          // The segment must be confirmed before its first batch (R1).
 }
 
@@ -217,6 +217,7 @@ type effect struct {
 	wait  bool // fxSealNodes: an evNodesSealed is expected
 	err   error
 
+	retry   bool // fxRegister: the segment needs the retry budget
 	unknown bool // fxFail: the entries may be in a batch on its way, or behind a seal not yet recorded
 }
 
@@ -238,14 +239,18 @@ func (c *writerCore) take() []effect {
 	return fx
 }
 
+// advance sets the time. A process that was stopped for a while finds every answer overdue, its
+// own fault. So the time in which it saw no tick counts only in part.
+func (c *writerCore) advance(now time.Duration) {
+	if now > c.now {
+		c.pass(min(now-c.now, 2*lookAgain))
+		c.now = now
+	}
+}
+
 // apply takes note of an event.
 func (c *writerCore) apply(ev event) {
-	// A process that was stopped for a while finds every answer overdue, its
-	// own fault. So the time in which it saw no tick counts only in part.
-	if ev.now > c.now {
-		c.pass(min(ev.now-c.now, 50*time.Millisecond))
-		c.now = ev.now
-	}
+	c.advance(ev.now)
 	c.valid = ev.valid
 	if c.stopped != nil {
 		if ev.kind == evEntry {
@@ -339,7 +344,7 @@ func (c *writerCore) commit() {
 		if !c.valid {
 			return // a tick looks again
 		}
-		c.inTime(c.awake-b.sent, b.end-c.cur.acked)
+		c.replaced = 0
 		c.depth.acknowledged(b, c.now, c.awake-b.sent)
 		c.cur.acked = b.end
 		c.progressed(c.now)
@@ -469,10 +474,12 @@ func (c *writerCore) wake() (time.Duration, bool) {
 	if c.stopped != nil {
 		return 0, false
 	}
-	const step = 10 * time.Millisecond
 	retries := c.head < c.tail && len(c.awaited) > 0 // The pauses between retries count as time awake.
 	if c.inflight > 0 || retries || c.next != nil && c.next.state == segCreating {
-		return c.now + step, true
+		if c.next == nil && c.retryAt > c.now {
+			return min(c.retryAt, c.now+lookAgain), true
+		}
+		return c.now + lookAgain, true
 	}
 	if c.head < c.tail {
 		at := c.deadline(c.head)

@@ -58,7 +58,7 @@ func TestNodeOfCutOffServerIsExpendable(t *testing.T) {
 				}
 			})
 		}
-		c.view.progressOf(3).completed(c.view.now())
+		c.view.progressOf(3).completed(c.view.now(), 0)
 		setLinks(map[atoll.NodeID][]string{1: {"3"}, 2: {"3"}, 3: {"1", "2"}})
 		if (writerView{w}).expendable(3, true) {
 			t.Error("a node is given up before the replica timeout")

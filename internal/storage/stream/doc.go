@@ -40,8 +40,12 @@
 //	   After ErrFenced the writer acknowledges nothing more.
 //	W6 A segment gets fewer replicas, hosts or racks than the cluster allows only
 //	   for nodes that are down, have refused a request, or have made no progress
-//	   for the replica timeout. No batch goes to fewer replicas than the minimum.
-//	   The wait for a forwarded batch does not count against its receiver.
+//	   for the replica timeout while not excused as busy (busy.go). No batch goes
+//	   to fewer replicas than the minimum. The wait for a forwarded batch does not
+//	   count against its receiver.
+//	W7 A silent node is left only if writes can go on without it; otherwise the
+//	   writer waits for the request under way. Segments that keep replacing failed
+//	   ones are paid for from the RetryBudget of the process.
 //	R1 A length counts as evidence only with grade Torn or better, or Absent
 //	   (length 0). A lone answer counts only when it is Clean, or Absent for a
 //	   tentative segment. Such a segment takes no batch until the catalog has

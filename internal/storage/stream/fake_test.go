@@ -50,6 +50,7 @@ type fakeNode struct {
 	held  chan struct{}
 	delay func(op string) time.Duration
 	reads int
+	disk  chan struct{} // If it is set, delays run one after another.
 
 	creates bool // The node creates segments even while it is paused.
 }
@@ -94,7 +95,7 @@ func (n *fakeNode) resume() {
 // enter waits as long as the node is paused or slow, and returns its fault.
 func (n *fakeNode) enter(ctx context.Context, op string) error {
 	n.mu.Lock()
-	held, delay := n.held, time.Duration(0)
+	held, disk, delay := n.held, n.disk, time.Duration(0)
 	if n.creates && op == "create" {
 		held = nil
 	}
@@ -105,6 +106,14 @@ func (n *fakeNode) enter(ctx context.Context, op string) error {
 	if held != nil {
 		select {
 		case <-held:
+		case <-ctx.Done():
+			return fmt.Errorf("%s: %w", op, atoll.ErrTimeout)
+		}
+	}
+	if disk != nil {
+		select {
+		case disk <- struct{}{}:
+			defer func() { <-disk }()
 		case <-ctx.Done():
 			return fmt.Errorf("%s: %w", op, atoll.ErrTimeout)
 		}

@@ -23,6 +23,7 @@ type flight struct {
 	pending int           // copies that have not answered
 	queued  time.Duration // of its oldest entry
 	sent    time.Duration
+	awake   time.Duration // It was sent at this time of writerCore.awake.
 	appends [atoll.MaxCopies]wire.Append
 }
 
@@ -44,7 +45,7 @@ func (w *Writer) flight() *flight {
 func (w *Writer) send(fx effect) {
 	s := w.seg(fx.seg)
 	f := w.flight()
-	f.seg, f.batch, f.sent = s, fx.batch, w.now()
+	f.seg, f.batch, f.sent, f.awake = s, fx.batch, w.now(), w.core.awake
 	f.vec = w.encode(s, fx)
 	f.end = fx.at + atoll.BlockNo(f.vec.Size()/atoll.BlockSize)
 	w.assertSend(s, fx.at, f.end)
@@ -119,10 +120,11 @@ func (w *Writer) answer(a *wire.Append, ev event) {
 		observe(m.commit, a.Commit)
 		observe(m.wire, max(ev.now-f.sent-a.Queued-a.Commit, 0))
 	}
+	w.core.advance(ev.now)
 	if a.Err == nil {
 		f.seg.reached.durable[copy] = max(f.seg.reached.durable[copy], f.end)
 		now := ev.now + w.core.share.offset
-		f.seg.progress[copy].completed(now)
+		f.seg.progress[copy].completed(now, w.core.awake-f.awake)
 		f.seg.windows[copy].Answered(now, f.vec.Size()/atoll.BlockSize, ev.now-f.sent)
 	}
 	w.core.apply(event{kind: evAnswer, now: ev.now, valid: ev.valid, batch: f.batch, copy: copy, err: a.Err})

@@ -60,10 +60,10 @@ func (n *Nodes) countWorking(awaited []*peer, bytes int) (count int) {
 	return count
 }
 
-// readExpired reports whether a read has run out of time. It waits in the queues of its nodes while they answer others,
+// readExpired reports whether a read has run out of time. It waits in the queues of its nodes while they read or write for others,
 // for up to MaxOutage.
 func (n *Nodes) readExpired(began time.Duration, awaited []*peer) bool {
 	age := n.now() - began
-	answers := func(p *peer) bool { return p.load.silence(n.epoch) < atoll.RequestTimeout/2 }
+	answers := func(p *peer) bool { return min(p.load.silence(n.epoch), n.silence(p.id)) < atoll.RequestTimeout/2 }
 	return age >= MaxOutage || age >= atoll.RequestTimeout && !slices.ContainsFunc(awaited, answers)
 }

@@ -201,7 +201,7 @@ func (r *loopRecovery) complete() {
 func (o *loopOwner) serve() {
 	o.ready = true
 	o.core = newWriterCore(coreConfig{
-		timeout: 10 * time.Second, nodes: spareNodes{}, stall: DefaultReplicaTimeout, hard: 250 * time.Millisecond, silent: time.Second,
+		timeout: 10 * time.Second, nodes: spareNodes{}, stall: DefaultReplicaTimeout,
 		idle: time.Second, retry: 10 * time.Millisecond, retryMax: time.Second, copies: loopCopies, pipe: 4, bulk: 1, bugs: o.l.bugs.Bugs,
 	})
 	o.feed()

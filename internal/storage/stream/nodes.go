@@ -64,11 +64,13 @@ type Nodes struct {
 	fair    qos.Fair
 	windows qos.Windows
 	hedges  hedgeBudget
+	retries RetryBudget
 
 	self         func() atoll.UUID
 	timeout      func() time.Duration
 	progress     sync.Map     // progress maps the id of a node to its *progress.
-	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
+	acknowledged atomic.Int64 // A writer last acknowledged a batch or sealed a replica at this time of now.
+	recorded     atomic.Int64 // A writer last changed the catalog at this time.
 
 	chainBlocks int
 	chainLinks  sync.Map // See linkOf.
@@ -106,6 +108,7 @@ type suspicion struct {
 	refused bool // The node has refused a request during this suspicion.
 	stalled bool // The node has stalled while process ran it.
 	process atoll.UUID
+	tried   time.Time // A writer last returned to the node at this time; see mayReturn.
 
 	unreachable bool // The probes found the link broken too, so the suspicion ends when it is restored.
 }
@@ -207,9 +210,9 @@ func (n *Nodes) Node(id atoll.NodeID) (wire.Node, error) {
 		return nil, err
 	}
 	if p.local {
-		return interruptible{p.node}, nil
+		return n.watch(id, interruptible{p.node}), nil
 	}
-	return p.node, nil
+	return n.watch(id, p.node), nil
 }
 
 // peer returns the connection to a node, dialling it when there is none to its
@@ -340,6 +343,7 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	if !same || !now.Before(s.until) {
 		s.class, s.refused = Ordinary, false
 	}
+	known := same && now.Before(s.until) && stalled == s.stalled && (s.refused || !refused)
 	s.refused, s.stalled, s.process = s.refused || refused, stalled, rec.Process
 	s.unreachable = unreachable
 	s.full, s.class = isNoSpace(err), max(s.class, refusedClass(err))
@@ -361,7 +365,9 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 		n.log.Info("node full", "node", id, "dur", pause, "err", err)
 		return
 	}
-	n.log.Warn("node suspected", "node", id, "dur", pause, "err", err)
+	if !known { // Every writer reports a node that fails.
+		n.log.Warn("node suspected", "node", id, "dur", pause, "err", err)
+	}
 	if n.metrics != nil {
 		n.metrics.suspects.Inc()
 	}

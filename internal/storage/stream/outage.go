@@ -26,6 +26,18 @@ func (w *Writer) excuseOutage(ev event) {
 	}
 }
 
+// excuseCatalog gives entries a new timeout while they wait for a catalog that is completing other writers' changes.
+func (w *Writer) excuseCatalog() {
+	c, n := w.core, w.opts.Nodes
+	if c.head == c.tail || c.cur != nil && c.holds == 0 {
+		return
+	}
+	began, moved := w.recording.Load(), n.recorded.Load()
+	if began != 0 && time.Duration(moved-began) >= time.Second {
+		c.progressed(time.Duration(moved) - c.share.offset)
+	}
+}
+
 // progressed gives waiting entries a new timeout, because the queue ahead of them has moved.
 func (c *writerCore) progressed(at time.Duration) {
 	c.progress, c.grace = max(c.progress, at), max(c.grace, at+c.cfg.timeout)

@@ -35,15 +35,13 @@ func TestLateNodesStillGetReplicas(t *testing.T) {
 	})
 }
 
-// A node that hangs does not fail writes, however long the writer's timeout has become.
+// A node that hangs does not fail writes, however long its slow peer excuses it.
 func TestWritesGoOnWithOneReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2)
 		w := c.writer(twoReplicas)
 		defer mustClose(t, w)
-		w.turn.Lock()
-		w.core.setbacks = maxSetbacks
-		w.turn.Unlock()
+		c.nodes[1].delay = func(string) time.Duration { return 3 * time.Second }
 		c.nodes[2].pause()
 		defer c.nodes[2].resume()
 		mustAppend(t, w, 1, 1)

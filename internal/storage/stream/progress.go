@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 )
 
 // This file tells slow nodes from failed ones (W6). A node has failed if it has refused a request, or has stalled: it
-// has completed no append of any writer of this process for the replica timeout, while one waited.
+// has completed no request of this process for the replica timeout while one waited, and its load is no excuse (busy.go).
 
 // DefaultReplicaTimeout is how long a node may make no progress before writes go on with a replica fewer.
 const DefaultReplicaTimeout = 5 * time.Second
@@ -38,15 +39,37 @@ func isDelay(err error) bool {
 	return errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrBusy) || errors.Is(err, wire.ErrInterrupted)
 }
 
-// progress records what one node has done for the writers of this process.
+// progress records what one node has done for this process. Times are those of Nodes.now.
 type progress struct {
-	last     atomic.Int64 // The node last completed an append at this time of Nodes.now.
-	unproven atomic.Bool  // The node has refused or stalled since then.
-	failed   atomic.Bool  // The node has not even created a segment since that.
+	last     atomic.Int64  // The node last made something durable at this time.
+	appended atomic.Int64  // It last completed an append at this time.
+	unproven atomic.Bool   // The node has refused or stalled since then.
+	failed   atomic.Bool   // The node has not even created a segment since that.
+	requests chan struct{} // It has a token for each request of watched.durable.
+
+	mu struct {
+		sync.Mutex
+		pause, pauseEnd time.Duration
+	}
 }
 
-func (p *progress) completed(now time.Duration) {
+// worked notes a request that the node has made durable, and how long that took. A pause is remembered for as long as it
+// lasted, because the rest of its group is completed without one.
+func (p *progress) worked(now, took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last := time.Duration(p.last.Load())
+	pause := min(max(now-last, 0), took, maxPause)
+	if pause >= p.mu.pause || now-p.mu.pauseEnd > p.mu.pause {
+		p.mu.pause, p.mu.pauseEnd = pause, now
+	}
 	p.last.Store(int64(now))
+}
+
+// completed is worked for an append.
+func (p *progress) completed(now, took time.Duration) {
+	p.worked(now, took)
+	p.appended.Store(int64(now))
 	p.setFailed(false)
 }
 
@@ -60,8 +83,8 @@ func (n *Nodes) now() time.Duration { return time.Since(n.epoch) }
 func (n *Nodes) progressOf(id atoll.NodeID) *progress {
 	p, ok := n.progress.Load(id)
 	if !ok {
-		fresh := new(progress)
-		fresh.completed(never)
+		fresh := &progress{requests: make(chan struct{}, wire.MaxBookkeeping)}
+		fresh.completed(never, 0)
 		p, _ = n.progress.LoadOrStore(id, fresh)
 	}
 	return p.(*progress)
@@ -69,6 +92,37 @@ func (n *Nodes) progressOf(id atoll.NodeID) *progress {
 
 func (n *Nodes) silence(id atoll.NodeID) time.Duration {
 	return n.now() - time.Duration(n.progressOf(id).last.Load())
+}
+
+func (n *Nodes) sinceAppend(id atoll.NodeID) time.Duration {
+	return n.now() - time.Duration(n.progressOf(id).appended.Load())
+}
+
+func (n *Nodes) pause(id atoll.NodeID) time.Duration {
+	p := n.progressOf(id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.pause
+}
+
+// mayReturn reports whether a writer may give up a segment for one with all replicas. A node that has failed
+// and has not restarted is tried by one writer at a time, until it has completed an append (W7).
+func (n *Nodes) mayReturn() bool {
+	st, now := n.State(), time.Now()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	may, onTrial := false, false
+	for id, s := range n.mu.suspects {
+		rec := st.Nodes[id]
+		active := rec.Up && rec.State == catalog.NodeActive && !rec.Report.ReadOnly && !now.Before(s.until)
+		if !active || s.process != rec.Process || s.unreachable || !n.progressOf(id).unproven.Load() {
+			continue
+		}
+		if onTrial = true; now.Sub(s.tried) >= time.Second {
+			s.tried, may = now, true
+		}
+	}
+	return may || !onTrial
 }
 
 func (n *Nodes) replicaTimeout() time.Duration {
@@ -114,11 +168,16 @@ func (n *Nodes) failed(rec catalog.Node) bool {
 // suspectServer suspects a node, and all nodes of its server that have made no progress either.
 func (n *Nodes) suspectServer(id atoll.NodeID, err error) {
 	n.Suspect(id, err)
-	for _, other := range slices.Sorted(maps.Keys(n.State().Nodes)) {
-		if n.siblings(id, other) && n.silence(other) >= n.replicaTimeout() {
-			n.Suspect(other, err)
-		}
+	for _, other := range n.silentSiblings(id, n.replicaTimeout()) {
+		n.Suspect(other, err)
 	}
+}
+
+// silentSiblings returns the other nodes of a node's server that have completed no append for a time.
+func (n *Nodes) silentSiblings(id atoll.NodeID, limit time.Duration) []atoll.NodeID {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(n.State().Nodes)), func(other atoll.NodeID) bool {
+		return !n.siblings(id, other) || n.sinceAppend(other) < limit
+	})
 }
 
 func (n *Nodes) siblings(a, b atoll.NodeID) bool {
@@ -172,8 +231,8 @@ func untilIdle(ctx context.Context, limit time.Duration, idle func() time.Durati
 	}
 }
 
-// WhileWriting returns a context that ends once no writer has had a batch acknowledged for limit. It always allows for
-// the wait for a stalled node.
+// WhileWriting returns a context that ends once no writer has got a batch or a seal done for limit. It always allows
+// for the wait for a stalled node.
 func (n *Nodes) WhileWriting(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	limit = n.allowForStall(limit)
 	return untilIdle(ctx, limit, func() time.Duration { return n.now() - time.Duration(n.acknowledged.Load()) })

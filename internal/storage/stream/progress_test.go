@@ -22,9 +22,12 @@ type spareNodes struct{}
 func (spareNodes) silence(atoll.NodeID) time.Duration { return -never }
 func (spareNodes) replaceable([]atoll.NodeID) bool    { return true }
 func (spareNodes) expendable(atoll.NodeID, bool) bool { return false }
-func (spareNodes) lastResort(atoll.NodeID) bool       { return false }
+func (spareNodes) needed([]atoll.NodeID) bool         { return false }
+func (spareNodes) pause(atoll.NodeID) time.Duration   { return 0 }
 func (spareNodes) siblings(_, _ atoll.NodeID) bool    { return false }
 
+func (spareNodes) sinceAppend(atoll.NodeID) time.Duration       { return -never }
+func (spareNodes) silentSiblings(atoll.NodeID) []atoll.NodeID   { return nil }
 func (spareNodes) forwarding(uint64, int) (time.Duration, bool) { return 0, false }
 
 // timedAppend returns the nodes that got an entry, and how long it took.
@@ -91,19 +94,6 @@ func TestSaturatedNodeKeepsItsReplicas(t *testing.T) {
 			}
 		}
 	})
-}
-
-// After a batch that took 200 ms, the last replica answers no more.
-func TestLargeBatchesEarnPatience(t *testing.T) {
-	for entry, want := range map[string]string{"entry 1 1": "at 450ms:", "entry 1 256": "at 700ms:"} {
-		s := newWriterScript()
-		for _, line := range []string{entry, "registered 1 1,2,3 16384", "created 1 0 1 2", "after 200ms", "ok 0 0 1 2", entry, "ok 1 0 1"} {
-			s.exec(line)
-		}
-		if got := s.exec("after 1s"); len(got) == 0 || got[0] != want {
-			t.Errorf("%s: %q, want the replica given up %s", entry, got, want)
-		}
-	}
 }
 
 func TestReplicaTimeout(t *testing.T) {

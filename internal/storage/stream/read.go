@@ -295,15 +295,11 @@ func (n *Nodes) Headers(ctx context.Context, seg atoll.SegmentID, from, to atoll
 	var order [atoll.MaxCopies]*peer
 	count := n.order(seg, members, &order)
 	tally := readTally{unreachable: len(members) - count}
-	// A node that is late gives way to the others, and gets a second try with more time.
+	// A node that reads nothing gives way to the others. Its second try lasts for as long as it writes.
 	peers := slices.Clone(order[:count])
 	for i := 0; i < len(peers); i++ {
-		limit := atoll.RequestTimeout
-		if i < count {
-			limit = headersTimeout
-		}
 		var stop error
-		from, stop, err = n.headersOf(ctx, peers[i], limit, seg, from, to, fn)
+		from, stop, err = n.headersOf(ctx, peers[i], i >= count, seg, from, to, fn)
 		switch {
 		case stop != nil:
 			return stop
@@ -321,17 +317,28 @@ func (n *Nodes) Headers(ctx context.Context, seg atoll.SegmentID, from, to atoll
 	return tally.err(seg, from)
 }
 
-// headersTimeout is how long a node may take for some headers while there are others to ask.
+// headersTimeout is how long a node may answer no read while there are others to ask for headers.
 const headersTimeout = 2 * time.Second
 
+// whileReadable returns the context of a request for headers.
+func (n *Nodes) whileReadable(ctx context.Context, p *peer, last bool) (context.Context, context.CancelFunc) {
+	if last {
+		return n.whileWorking(ctx, []atoll.NodeID{p.id}, 0, atoll.RequestTimeout)
+	}
+	began := n.now()
+	return untilIdle(ctx, headersTimeout, func() time.Duration {
+		return max(p.load.silence(n.epoch), headersTimeout+n.now()-began-atoll.RequestTimeout)
+	})
+}
+
 // headersOf does Headers on one copy as far as it goes; stop is an error of fn.
-func (n *Nodes) headersOf(ctx context.Context, p *peer, limit time.Duration, seg atoll.SegmentID, from, to atoll.BlockNo, fn func(segment.Header) error) (at atoll.BlockNo, stop, err error) {
+func (n *Nodes) headersOf(ctx context.Context, p *peer, last bool, seg atoll.SegmentID, from, to atoll.BlockNo, fn func(segment.Header) error) (at atoll.BlockNo, stop, err error) {
 	const most = 256
 	count := 32 // Each header may cost a seek, so requests grow only while they are quick.
 	for at = from; at < to; {
 		began := time.Now()
-		ctx, cancel := context.WithTimeout(ctx, limit)
-		buf, err := interruptible{p.node}.Index(ctx, seg, at, count)
+		asking, cancel := n.whileReadable(ctx, p, last)
+		buf, err := interruptible{p.node}.Index(asking, seg, at, count)
 		cancel()
 		if time.Since(began) < headersTimeout/8 {
 			count = min(2*count, most)
@@ -339,6 +346,7 @@ func (n *Nodes) headersOf(ctx context.Context, p *peer, limit time.Duration, seg
 		if err != nil {
 			return at, nil, fmt.Errorf("node %v: %w", p.id, err)
 		}
+		p.load.heard.Store(int64(n.now()))
 		if len(buf.Bytes()) == 0 {
 			buf.Release()
 			return at, nil, fmt.Errorf("node %v: ends at block %d: %w", p.id, at, atoll.ErrNotExist)

@@ -23,9 +23,8 @@ import (
 // caller records them in the catalog, in one transaction, before it reads or
 // writes anything; until then nothing is decided and Recover may be repeated, by
 // anyone. ErrUnavailable names the copies that are missing, ErrFenced means that
-// a newer owner is at work. It takes atoll.FenceWait at most when copies are
-// silent, less if their servers are known to be down, and the time to copy what
-// they lack.
+// a newer owner is at work. It waits for copies whose nodes are busy, for
+// atoll.FenceWait when they are silent, and less if their servers are known to be down.
 func Recover(ctx context.Context, n *Nodes, segs []catalog.Unsealed, epoch atoll.Epoch) ([]catalog.Sealed, error) {
 	return recoverAll(ctx, n, segs, epoch, false)
 }
@@ -115,12 +114,9 @@ func (r *recovery) fence(ctx context.Context) error {
 	for i := range r.core.nodes {
 		all.Go(func() { r.fenceCopy(ctx, i, answers) })
 	}
-	wait := time.NewTimer(atoll.FenceWait)
-	defer wait.Stop()
 	look := time.NewTicker(atoll.FenceWait / 8)
 	defer look.Stop()
-	deadline := time.Now().Add(r.replicaTimeout())
-	silent := func(c recoverCopy) bool { return c.state == copySilent }
+	began := r.now()
 	for {
 		select {
 		case a := <-answers:
@@ -134,26 +130,54 @@ func (r *recovery) fence(ctx context.Context) error {
 			}
 		case <-look.C:
 			r.giveUpDown()
-		case <-wait.C:
-			r.core.waited = true
 		case <-ctx.Done():
 			return fmt.Errorf("recover segment %v: %w: %w", r.core.seg, atoll.ErrTimeout, ctx.Err())
 		}
+		age := r.now() - began
+		busy, mayAnswer := r.judge(age)
+		if busy && age >= atoll.FenceWait {
+			r.noteRead(ctx)
+		}
+		r.core.waited = r.core.waited || age >= atoll.FenceWait && !busy
 		ok, err := r.core.decide()
-		// A replica that is needed and only slow gets the replica timeout.
-		mayAnswer := time.Now().Before(deadline) && slices.ContainsFunc(r.core.copies[:len(r.core.nodes)], silent)
 		if ok || err != nil && !mayAnswer {
 			return err
 		}
 	}
 }
 
+// judge reports whether a replica that has not answered the fence is only busy, so that going on without it would cost a
+// repair. mayAnswer is for a replica that is needed, which gets the replica timeout too.
+func (r *recovery) judge(age time.Duration) (busy, mayAnswer bool) {
+	if age >= wire.MaxQueueTime {
+		return false, false
+	}
+	var answered uint8
+	for i := range r.core.nodes {
+		if r.core.copies[i].state >= copyAnswered {
+			answered |= 1 << i
+		}
+	}
+	slow, _ := r.State().Slow()
+	for i, id := range r.core.nodes {
+		if r.core.copies[i].state != copySilent {
+			continue
+		}
+		silence := min(age, r.silence(id))
+		limit, _ := excused(r.Nodes, r.core.nodes, i, answered, silence)
+		busy = busy || silence < max(limit, briefSilence) && !slices.Contains(slow, id)
+		mayAnswer = mayAnswer || silence < max(limit, r.replicaTimeout())
+	}
+	return busy, mayAnswer
+}
+
 // giveUpDown counts silent copies as failed whose server has lost its lease: it
 // is dead, stopped or cut off, as is likely when its media are being taken over.
+// It spares a node that is completing other requests.
 func (r *recovery) giveUpDown() {
 	st := r.State()
 	for i, id := range r.core.nodes {
-		if rec, ok := st.Nodes[id]; ok && !rec.Up && r.core.copies[i].state == copySilent {
+		if rec, ok := st.Nodes[id]; ok && !rec.Up && r.core.copies[i].state == copySilent && r.silence(id) >= briefSilence {
 			r.core.failed(i, fmt.Errorf("node %v is down: %w", id, atoll.ErrUnreachable))
 		}
 	}
@@ -201,7 +225,7 @@ func (r *recovery) complete(ctx context.Context) error {
 			continue
 		}
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, 2*atoll.RequestTimeout)
+			ctx, cancel := r.whileWorking(ctx, r.core.nodes, i, 2*atoll.RequestTimeout)
 			defer cancel()
 			extendErrs[k] = r.extend(ctx, i)
 			if extendErrs[k] == nil {

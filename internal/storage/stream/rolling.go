@@ -11,11 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// Times of the work around segments.
-const (
-	catalogTimeout = 3 * time.Second // one try of a catalog transaction
-	sealTimeout    = 3 * time.Second // sealing on a node that makes no progress
-)
+// sealTimeout is how long a seal waits for a node that makes no progress.
+const sealTimeout = 3 * time.Second
 
 // catalogJob is something to enter into the medium's record.
 type catalogJob struct {
@@ -49,16 +46,28 @@ func (w *Writer) runCatalog() {
 		case <-w.ctx.Done():
 			return
 		case j := <-w.catalog:
-			switch j.fx.kind {
-			case fxRegister:
-				w.tell(w.registerSegment(j.fx.seg, j.fx.need))
-			case fxConfirm:
-				w.tell(event{kind: evConfirmed, seg: j.fx.seg, err: w.persist(j)})
-			default:
-				w.tell(event{kind: evRecorded, seg: j.fx.seg, err: w.persist(j)})
-			}
+			w.tell(w.transact(j))
 		}
 	}
+}
+
+// transact carries out one catalog job.
+func (w *Writer) transact(j catalogJob) (ev event) {
+	n := w.opts.Nodes
+	w.recording.Store(int64(max(n.now(), 1)))
+	defer w.recording.Store(0)
+	switch j.fx.kind {
+	case fxRegister:
+		ev = w.registerSegment(j.fx)
+	case fxConfirm:
+		ev = event{kind: evConfirmed, seg: j.fx.seg, err: w.persist(j)}
+	default:
+		ev = event{kind: evRecorded, seg: j.fx.seg, err: w.persist(j)}
+	}
+	if ev.err == nil {
+		n.recorded.Store(int64(n.now()))
+	}
+	return ev
 }
 
 // tell hands a result to the writer's goroutine.
@@ -70,14 +79,19 @@ func (w *Writer) tell(ev event) {
 }
 
 // registerSegment picks a copyset and registers a segment on it.
-func (w *Writer) registerSegment(no segNo, need demand) event {
-	ctx, cancel := context.WithTimeout(w.ctx, catalogTimeout)
+func (w *Writer) registerSegment(fx effect) event {
+	ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 	defer cancel()
-	set, size, class, err := w.place(ctx, need)
-	ev := event{kind: evRegistered, seg: no, nodes: set.Nodes, size: size, class: class, err: err}
+	set, size, class, err := w.place(ctx, fx.need)
+	ev := event{kind: evRegistered, seg: fx.seg, nodes: set.Nodes, size: size, class: class, err: err}
 	if err != nil {
 		return ev
 	}
+	if fx.retry && !w.opts.Nodes.retries.Allow() {
+		ev.err = errNoRetry
+		return ev
+	}
+	w.retrying.Store(fx.retry)
 	// If this server fails before the only remote replica exists, a successor gets one answer: Absent (R1).
 	ev.tentative = len(set.Nodes) > 1 && w.opts.Nodes.countRemote(set.Nodes) == 1
 	ev.id, ev.err = w.opts.Registry.Register(ctx, w.opts.Lane, set.ID, ev.size, ev.tentative)
@@ -106,7 +120,7 @@ func (w *Writer) persist(j catalogJob) error {
 }
 
 func (w *Writer) tryPersist(j catalogJob) error {
-	ctx, cancel := context.WithTimeout(w.ctx, catalogTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 	defer cancel()
 	switch j.fx.kind {
 	case fxConfirm:
@@ -127,20 +141,25 @@ func isFinal(err error) bool {
 	return false
 }
 
-// create makes one copy of a segment.
+// create makes one copy of a segment. After a delay it asks for the same copy again, until the core gives the
+// segment up (W7).
 func (w *Writer) create(fx effect) {
 	s := w.seg(fx.seg)
 	if fx.copy == 0 && w.opts.Metrics != nil {
 		w.opts.Metrics.rolls.Inc()
 	}
 	w.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
-		defer cancel()
-		err := refusal(interruptible{s.nodes[fx.copy]}.Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
-		if err == nil {
-			s.progress[fx.copy].failed.Store(false)
+		node := w.opts.Nodes.watch(s.ids[fx.copy], interruptible{s.nodes[fx.copy]})
+		for backoff := retry.NewBackoff(10*time.Millisecond, briefSilence); ; {
+			err := node.Create(s.creating, s.id, w.opts.Epoch, s.size|s.class.bits())
+			if err == nil {
+				s.progress[fx.copy].failed.Store(false)
+			}
+			if !isDelay(err) || backoff.Wait(s.creating) != nil {
+				w.tell(event{kind: evCreated, seg: s.no, copy: fx.copy, err: refusal(err, s.class)})
+				return
+			}
 		}
-		w.tell(event{kind: evCreated, seg: s.no, copy: fx.copy, err: err})
 	})
 }
 
@@ -148,8 +167,7 @@ func (w *Writer) create(fx effect) {
 func (w *Writer) sealNodes(fx effect) {
 	s := w.seg(fx.seg)
 	w.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
-		defer cancel()
+		n := w.opts.Nodes
 		errs := make([]error, len(s.nodes))
 		var all sync.WaitGroup
 		for i, node := range s.nodes {
@@ -157,9 +175,11 @@ func (w *Writer) sealNodes(fx effect) {
 				continue
 			}
 			all.Go(func() {
-				ctx, cancel := untilIdle(ctx, sealTimeout, func() time.Duration { return w.opts.Nodes.silence(s.ids[i]) })
+				ctx, cancel := n.whileWorking(w.ctx, s.ids, i, sealTimeout)
 				defer cancel()
-				errs[i] = interruptible{node}.Seal(ctx, s.id, w.opts.Epoch, fx.at)
+				if errs[i] = n.watch(s.ids[i], interruptible{node}).Seal(ctx, s.id, w.opts.Epoch, fx.at); errs[i] == nil {
+					n.acknowledged.Store(int64(n.now()))
+				}
 			})
 		}
 		all.Wait()

@@ -92,7 +92,7 @@ type writerScript struct {
 
 func newWriterScript() *writerScript {
 	return &writerScript{valid: true, core: newWriterCore(coreConfig{
-		timeout: 10 * time.Second, nodes: spareNodes{}, stall: DefaultReplicaTimeout, hard: 250 * time.Millisecond, silent: time.Second,
+		timeout: 10 * time.Second, nodes: spareNodes{}, stall: DefaultReplicaTimeout,
 		idle: 30 * time.Second, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 16, bulk: bulkBlocks, copies: 3,
 	})}
 }

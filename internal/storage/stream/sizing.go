@@ -206,7 +206,7 @@ func (w *Writer) releaseUnused(s *writerSeg) {
 		w.wg.Go(func() {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), sealTimeout)
 			defer cancel()
-			if err := node.Seal(ctx, s.id, w.opts.Epoch, 0); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			if err := w.opts.Nodes.watch(s.ids[i], node).Seal(ctx, s.id, w.opts.Epoch, 0); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				w.log.Debug("unused segment not released", "seg", s.id, "node", s.ids[i], "err", err)
 			}
 		})

@@ -137,6 +137,10 @@ type writerView struct{ w *Writer }
 
 func (v writerView) silence(id atoll.NodeID) time.Duration { return v.w.opts.Nodes.silence(id) }
 
+func (v writerView) pause(id atoll.NodeID) time.Duration { return v.w.opts.Nodes.pause(id) }
+
+func (v writerView) sinceAppend(id atoll.NodeID) time.Duration { return v.w.opts.Nodes.sinceAppend(id) }
+
 func (v writerView) replaceable(ids []atoll.NodeID) bool {
 	n, p := v.w.opts.Nodes, v.w.policy()
 	st := n.State()
@@ -148,6 +152,10 @@ func (v writerView) replaceable(ids []atoll.NodeID) bool {
 
 func (v writerView) siblings(a, b atoll.NodeID) bool { return v.w.opts.Nodes.siblings(a, b) }
 
+func (v writerView) silentSiblings(id atoll.NodeID) []atoll.NodeID {
+	return v.w.opts.Nodes.silentSiblings(id, briefSilence)
+}
+
 func (v writerView) expendable(id atoll.NodeID, appends bool) bool {
 	n := v.w.opts.Nodes
 	st := n.State()
@@ -157,18 +165,20 @@ func (v writerView) expendable(id atoll.NodeID, appends bool) bool {
 	if !stalls && !n.down(rec) && !unreachable {
 		return false
 	}
-	return v.sufficeWithout(st, id, Reclaim)
+	return v.sufficeWithout(st, []atoll.NodeID{id}, Reclaim)
 }
 
-func (v writerView) lastResort(id atoll.NodeID) bool {
-	n := v.w.opts.Nodes
-	st := n.State()
-	return n.stallsAppends(st.Nodes[id]) && !v.sufficeWithout(st, id, Admitted)
+func (v writerView) needed(ids []atoll.NodeID) bool {
+	class := Admitted
+	if v.w.opts.Class != nil {
+		class = max(class, v.w.opts.Class())
+	}
+	return !v.sufficeWithout(v.w.opts.Nodes.State(), ids, class)
 }
 
 // sufficeWithout reports whether the other working nodes that have space for a class are enough for the writer.
-func (v writerView) sufficeWithout(st *catalog.State, id atoll.NodeID, class Class) bool {
-	others := v.w.opts.Nodes.health(st, []atoll.NodeID{id}, class)
+func (v writerView) sufficeWithout(st *catalog.State, ids []atoll.NodeID, class Class) bool {
+	others := v.w.opts.Nodes.health(st, ids, class)
 	p := v.w.policy()
 	return suffice(st, p, v.w.minReplicas(p.Replicas), others.good, others.slow)
 }
@@ -185,7 +195,8 @@ func (v writerView) holdsBack(s *coreSeg) bool {
 	}
 	return slices.ContainsFunc(s.nodes, func(id atoll.NodeID) bool {
 		if n.stalled(st.Nodes[id]) {
-			return s.state == segReady && v.expendable(id, true)
+			limit, _ := excused(n, s.nodes, slices.Index(s.nodes, id), 0, n.silence(id))
+			return s.state == segReady && n.silence(id) >= limit && v.expendable(id, true)
 		}
 		if !slices.Contains(slow, id) || !v.replaceable(slow) {
 			return false

@@ -108,6 +108,9 @@ type Writer struct {
 		tail       Tail
 	}
 
+	recording atomic.Int64 // The catalog transaction under way began at this time of Nodes.now; 0 without one.
+	retrying  atomic.Bool  // The last segment was paid for from the retry budget, and has had no success yet.
+
 	depth  atomic.Int32 // The core allowed this many blocks in flight at the last acknowledgement.
 	alone  atomic.Int32 // batches in a row that were one entry, with none behind it
 	queued atomic.Int32 // entries given to submit that the core does not have yet
@@ -158,6 +161,8 @@ type writerSeg struct {
 	cipher   crypt.Segment
 	progress []*progress
 	windows  []*qos.Window
+	creating context.Context // It ends when the segment is given up.
+	giveUp   context.CancelFunc
 	chain    []int // Large batches pass through the replicas with these indexes.
 }
 
@@ -214,7 +219,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.timer.Stop()
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.core = newWriterCore(coreConfig{
-		nodes: writerView{w}, idle: max(o.Idle, 0), hard: 250 * time.Millisecond, silent: time.Second,
+		nodes: writerView{w}, idle: max(o.Idle, 0),
 		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bulk: bulkBlocks,
 	})
 	w.core.share = newFairShare(w)
@@ -333,12 +338,14 @@ func (w *Writer) finish(e *Entry, err error) {
 func (w *Writer) Roll(ctx context.Context) error { return w.ask(ctx, evRoll) }
 
 // ask waits for the writer to do something to what is open; without a deadline
-// of the caller's for atoll.RequestTimeout.
+// of the caller's, until the writers of this process have made no progress for atoll.RequestTimeout.
 func (w *Writer) ask(ctx context.Context, kind eventKind) error {
 	if _, bounded := ctx.Deadline(); !bounded {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, atoll.RequestTimeout)
+		limited, cancel := context.WithTimeout(ctx, MaxOutage)
 		defer cancel()
+		var stop context.CancelFunc
+		ctx, stop = w.opts.Nodes.WhileWriting(limited, atoll.RequestTimeout)
+		defer stop()
 	}
 	a, asks := ask{kind, make(chan error, 1)}, w.asks
 	if ctx.Err() != nil {
@@ -521,6 +528,7 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	w.configure()
 	w.excuseOutage(ev)
 	w.excuseShortfall(ev.now)
+	w.excuseCatalog()
 	if isFenced(lease) {
 		w.core.apply(event{kind: evLost, now: ev.now})
 	}
@@ -543,9 +551,9 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 		break
 	}
 	w.register(&ev)
-	if ev.kind == evTick && w.core.short() && ev.now-w.looked > time.Second {
+	if ev.kind == evTick && w.core.short() && ev.now-w.looked > time.Second && ev.now-w.core.cur.opened > shortRoll {
 		w.looked = ev.now
-		ev.whole = w.opts.Nodes.Whole(w.policy())
+		ev.whole = w.opts.Nodes.Whole(w.policy()) && w.opts.Nodes.mayReturn()
 	}
 	w.moveOn(ev)
 	w.core.apply(ev)
@@ -615,6 +623,7 @@ func (w *Writer) register(ev *event) {
 		s.cipher = w.opts.Cipher(s.id)
 	}
 	s.chain = w.opts.Nodes.chainOf(s)
+	s.creating, s.giveUp = context.WithCancel(w.ctx)
 	w.segs = append(w.segs, s)
 }
 
@@ -673,6 +682,9 @@ func (w *Writer) do(fx effect) {
 	case fxAck:
 		w.stall = stallClock{since: w.core.now}
 		w.opts.Nodes.acknowledged.Store(int64(w.core.share.now()))
+		if w.retrying.Load() && w.retrying.Swap(false) {
+			w.opts.Nodes.retries.Succeeded()
+		}
 		w.ack(fx)
 	case fxFail:
 		if errors.Is(fx.err, atoll.ErrUnavailable) {
@@ -693,6 +705,7 @@ func (w *Writer) do(fx effect) {
 		w.assertSeal(fx)
 		w.sealNodes(fx)
 	case fxRecord, fxAbandon:
+		w.seg(fx.seg).giveUp()
 		w.assertSeal(fx)
 		w.report(fx)
 	case fxRegister, fxConfirm:
