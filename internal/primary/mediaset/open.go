@@ -117,6 +117,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	if err == nil { // The key is checked before the head is changed.
 		err = v.MediumOptions().CheckKey(rec)
 	}
+	if err == nil {
+		err = v.awaitRetry(ctx, rec.ID)
+	}
 	var before catalog.Head
 	if err == nil {
 		before, err = v.admitOpen(ctx, rec.ID)
@@ -141,6 +144,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 			v.unreleased.Store(o.id, m.Epoch())
 		}
 	}
+	v.noteRetry(rec.ID, err)
 	err = v.explainUnverified(rec, err)
 	v.noteOpen(ctx, rec, err)
 	err = v.explainDamage(ctx, rec, err)
@@ -166,6 +170,24 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		o.name = name
 	}
 	v.wg.Go(func() { v.watch(o) })
+}
+
+// awaitRetry makes an open wait for the retry budget if the last one failed. Each costs an epoch and a fence at every
+// replica, and clients ask again at once.
+func (v *Set) awaitRetry(ctx context.Context, id atoll.MediumID) error {
+	if _, again := v.unopened.Load(id); !again || v.IsForced(id) {
+		return nil
+	}
+	return v.nodes.Retries().Wait(ctx)
+}
+
+// noteRetry records the outcome of an open for awaitRetry.
+func (v *Set) noteRetry(id atoll.MediumID, err error) {
+	if errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrTimeout) {
+		v.unopened.Store(id, nil)
+	} else if _, again := v.unopened.LoadAndDelete(id); again && err == nil {
+		v.nodes.Retries().Succeeded()
+	}
 }
 
 // openVolume opens the pages and the engine of a medium whose log is open.
