@@ -190,9 +190,9 @@ func testLockEnds(t *testing.T) {
 	wall.set(hundredDays)
 	deleteVersion := func() error { return errorOf(b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "v@gold"})) }
 	expire := func() catalog.MediumState {
-		var scarcity maintenance.Scarcity
+		var expiry maintenance.TrashExpiry
 		for day := range 3 {
-			must(nil, s.worker.ExpireTrash(ctx, s.cat.Clock().Now().AddDate(0, 0, 1+day), &scarcity))
+			must(nil, s.worker.ExpireTrash(ctx, s.cat.Clock().Now().AddDate(0, 0, 1+day), &expiry))
 		}
 		rec, _ := s.cat.Medium(ctx, trashed) // A medium that is gone has no state.
 		return rec.State

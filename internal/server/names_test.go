@@ -146,7 +146,7 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	}
 	export.Release(dev)
 
-	// Expiry, and early purge of the oldest when room is scarce.
+	// Media expire in the order of their dates.
 	soon, later := timestamppb.New(time.Now().Add(time.Hour)), timestamppb.New(time.Now().Add(2*time.Hour))
 	for name, at := range map[string]*timestamppb.Timestamp{"t/a": soon, "q/r": later} {
 		if e, err := c.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name, Expires: at, Source: "curve"}); err != nil || e.Source != "curve" {
@@ -164,10 +164,10 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 		slices.Sort(out)
 		return out
 	}
-	if err := s.worker.ExpireTrash(ctx, time.Now(), &maintenance.Scarcity{}); err != nil || len(left()) != 2 {
+	if err := s.worker.ExpireTrash(ctx, time.Now(), &maintenance.TrashExpiry{}); err != nil || len(left()) != 2 {
 		t.Errorf("expired early: %v %v", left(), err)
 	}
-	var room maintenance.Scarcity
+	var room maintenance.TrashExpiry
 	if err := s.worker.ExpireTrash(ctx, time.Now().Add(90*time.Minute), &room); err != nil || len(left()) != 2 {
 		t.Errorf("expired by a clock that may be wrong: %v %v", left(), err)
 	}

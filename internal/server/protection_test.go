@@ -56,9 +56,9 @@ func testProtectedVersionKeepsItsMedium(t *testing.T) {
 	if err != nil || purged.Removed != 1 || purged.Protected != 3 {
 		t.Errorf("emptying the trash: %v, %v", purged, err)
 	}
-	var scarcity maintenance.Scarcity
+	var expiry maintenance.TrashExpiry
 	for day := range 3 {
-		must(nil, s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &scarcity))
+		must(nil, s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &expiry))
 	}
 	for _, name := range protected {
 		must(b.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: name}))
@@ -88,9 +88,9 @@ func testProtectionOutlastsAnOutage(t *testing.T) {
 
 	want(t, errorOf(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true})), mediaset.ErrProtectionUnknown)
 	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v"}))
-	var scarcity maintenance.Scarcity
+	var expiry maintenance.TrashExpiry
 	for day := range 3 {
-		err = s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &scarcity)
+		err = s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &expiry)
 	}
 	want(t, err, mediaset.ErrProtectionUnknown)
 	for _, node := range holders {

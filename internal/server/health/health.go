@@ -295,7 +295,7 @@ func catalogProblems(etcd kv.EtcdStatus, full catalog.Fullness) (out []catalog.P
 	add := func(severity catalog.Severity, code, text, fix string) {
 		out = append(out, catalog.Problem{Code: code, Severity: severity, Text: text, Fix: fix})
 	}
-	const remove = `remove media that are not needed, then run "atoll trash purge"`
+	const remove = `remove media that are not needed, then run "atoll trash purge --all"`
 	if slices.Contains(etcd.Alarms, kv.AlarmCorrupt) {
 		add(catalog.SeverityCritical, "catalog-corrupt", "the controllers disagree about the catalog (etcd alarm CORRUPT), so it refuses writes",
 			`"atoll controller replace OLD NEW" for the one that the log names, or "atoll cluster restore"`)

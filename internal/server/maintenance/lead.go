@@ -20,7 +20,7 @@ const passLimit = time.Minute
 // harmless if two servers believe that they lead: each step is one transaction, or at worst creates an extra
 // version.
 func (w *Worker) lead(ctx context.Context) {
-	var scarcity Scarcity
+	var expiry TrashExpiry
 	var rewound time.Time
 	compare := &comparer{w: w}
 	ctx, stop := context.WithCancel(ctx)
@@ -28,10 +28,10 @@ func (w *Worker) lead(ctx context.Context) {
 	step := func(name string, run func(context.Context) error) periodic.Job {
 		return periodic.Job{Name: name, If: w.leadsVerified, Timeout: passLimit, Run: run}
 	}
-	trash := step("purge the trash", func(ctx context.Context) error { return w.ExpireTrash(ctx, w.cat.Clock().Now(), &scarcity) })
+	trash := step("purge the trash", func(ctx context.Context) error { return w.ExpireTrash(ctx, w.cat.Clock().Now(), &expiry) })
 	trash.Else = func() {
 		w.noteTrash(nil)
-		scarcity = Scarcity{}
+		expiry = TrashExpiry{}
 	}
 	w.opts.Jobs.Every(ctx, leadEvery,
 		periodic.Job{Name: "check the format level", Run: func(context.Context) error {

@@ -123,7 +123,7 @@ const tightUse = 0.85
 
 // Advice that several problems share.
 const (
-	fixSpace = `delete data and run "atoll trash purge", or add a disk: "atoll node add DIR"`
+	fixSpace = `delete data and empty the trash with "atoll trash purge --all", or add a disk: "atoll node add DIR"`
 	fixNodes = `bring back the nodes that "atoll node ls" shows as not up, or add a disk: "atoll node add DIR"`
 	fixHosts = `join a server on another host: "atoll token create", then "atoll server --join"`
 	fixApart = `they are moved apart automatically while all nodes are reachable and have free space; "atoll node ls" shows the progress`

@@ -245,9 +245,6 @@ func trash(w *world, m *medium) error {
 		if err == nil {
 			w.media = append(w.media, m)
 		}
-		if slices.Contains(w.past, "full disk") || slices.Contains(w.past, "full disks") { // A full cluster empties its trash.
-			return unlessAbsent(nil, err)
-		}
 		return err
 	})
 	return errorOf(call(w, w.api().Trash.MoveToTrash, &atollv1.MoveToTrashRequest{Name: m.name}))
