@@ -114,7 +114,8 @@ func TestBadImageOverwritesNothing(t *testing.T) {
 	s.fails(t, "tail -c +2 d.qcow2 > bad.qcow2; atoll volume import bad.qcow2 good --overwrite", "damaged or misnamed")
 	s.succeeds(t, "atoll volume export good - | cmp - old.img", "")
 	s.succeeds(t, "atoll volume import d.qcow2 good --overwrite; atoll volume export good - | cmp - d.img", "")
-	s.succeeds(t, "head -c 3M old.img | atoll volume import - good --overwrite", "last 512 B keep their old contents")
+	s.succeeds(t, "atoll volume import old.img good --overwrite; head -c 1000 d.img | tee short | atoll volume import - good --overwrite --format raw; "+
+		"truncate -r old.img short; atoll volume export good - | cmp - short", "")
 }
 
 func (s imageShell) testExport(t *testing.T) {

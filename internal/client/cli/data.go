@@ -93,7 +93,6 @@ type ImportOptions struct {
 	Layout    func(*rbdstream.Header) // may be nil
 	overwrite bool
 	discard   bool
-	overwrote bool // set by ImportRaw: the volume was there
 	force     bool
 	Exact     bool // keep the exact size beside the volume
 	Empty     bool // an image without a byte is one, too
@@ -214,7 +213,7 @@ func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t Tran
 		return nil, res, err
 	}
 	write := a.copyIn
-	if o.overwrote = overwrite; overwrite {
+	if overwrite {
 		write = func(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags) (transfer.Result, error) {
 			return a.overwrite(ctx, v, src, t, o)
 		}

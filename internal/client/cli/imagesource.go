@@ -199,9 +199,6 @@ func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t T
 	if err != nil {
 		return err
 	}
-	if rest := ExactSize(v.Properties, v.SizeBytes) - res.Bytes; o.overwrote && rest > 0 {
-		a.Hint("the image is smaller than %s: its last %s keep their old contents", v.Name, a.Size(rest))
-	}
 	return a.Show(v, func() {
 		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), a.address(v))
 	})

@@ -25,6 +25,9 @@ func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t Tr
 		if err == nil {
 			res, err = a.copyDisk(ctx, s.disk, src, transfer.Options{Concurrency: t.Concurrency})
 		}
+		if err == nil {
+			err = zeroRest(ctx, s.disk, res.Bytes)
+		}
 		committing := err == nil
 		if committing {
 			err = s.Commit(ctx, nil)
@@ -47,4 +50,16 @@ func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t Tr
 		err = api.WithHint(err, "the old data take space beside the new; with --discard, a raw, uncompressed image is written in place")
 	}
 	return res, err
+}
+
+// zeroRest clears a disk behind an image, where a guest would find the old data and the old copy of a partition table.
+// An empty image is an error that the caller reports, so it clears nothing.
+func zeroRest(ctx context.Context, d transfer.Disk, imageSize int64) error {
+	if imageSize == 0 || imageSize >= d.Size() {
+		return nil
+	}
+	if err := d.Zero(ctx, imageSize, d.Size()-imageSize); err != nil {
+		return err
+	}
+	return d.Flush(ctx)
 }

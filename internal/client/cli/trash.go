@@ -139,6 +139,27 @@ func FindTrash(ctx context.Context, c *api.Client, word string) (*atollv1.TrashE
 	if err != nil {
 		return nil, err
 	}
+	return findInTrash(all, word)
+}
+
+// findToPurge is FindTrash, but refuses a name that several media have. Otherwise a repeated command would delete the next.
+func findToPurge(all []*atollv1.TrashEntry, word string) (*atollv1.TrashEntry, error) {
+	var ids []string
+	for _, e := range all {
+		if e.Id == word {
+			return e, nil
+		}
+		if e.Path == volumeName(word) {
+			ids = append(ids, shortID(e.Id, all))
+		}
+	}
+	if len(ids) > 1 {
+		return nil, api.WithHint(client.Usagef("the trash has %d media named %q; want an ID, such as %s", len(ids), word, ids[0]), `"atoll trash ls" lists them`)
+	}
+	return findInTrash(all, word)
+}
+
+func findInTrash(all []*atollv1.TrashEntry, word string) (*atollv1.TrashEntry, error) {
 	var byID, byPath *atollv1.TrashEntry
 	matches := 0
 	for _, e := range all {
@@ -206,7 +227,11 @@ func (a *App) trashRemove() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				for _, word := range args {
-					e, err := FindTrash(ctx, c, word)
+					all, err := ListTrash(ctx, c)
+					if err != nil {
+						return err
+					}
+					e, err := findToPurge(all, word)
 					if err != nil {
 						return err
 					}
