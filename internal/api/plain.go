@@ -89,7 +89,7 @@ func Told(kind, text, hint string) error {
 // the body, -1 if it is not known. Errors, also those that the server tells, are of
 // atoll's kinds. The caller closes the answer's body.
 func (c *Client) Do(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error) {
-	if method != http.MethodPatch || body != nil { // Only a change of settings has a Loss.
+	if method != http.MethodPatch && method != "COPY" || body != nil { // Only a change of settings and a restore have a Loss.
 		return c.do(ctx, method, address, h, body, size)
 	}
 	header := http.Header{}

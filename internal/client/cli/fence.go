@@ -15,7 +15,10 @@ import (
 
 const forceUsage = "fence the volume's writable block devices first; they fail from then on"
 
-const writersUsage = "do not ask if an NBD client has written; its later requests fail"
+const (
+	writersUsage = "do not ask if an NBD client has written; its later requests fail"
+	restoreUsage = "do not ask if an NBD client has written, or a lifecycle rule would delete the objects again"
+)
 
 func (a *App) volumeFence() *cobra.Command {
 	var host string

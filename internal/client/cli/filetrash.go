@@ -73,7 +73,7 @@ back to their original paths.`,
 	}
 	cmd.Flags().IntVar(&days, "days", 0, "days to keep deleted files; 0 disables the trash")
 	cmd.Flags().StringVar(&back, "put-back", "", "recover the files of this hour, named as in .trash")
-	return addYes(cmd, "do not ask before kept files are deleted sooner")
+	return addYes(cmd, "do not ask before kept files are deleted sooner, or put back under a rule that deletes them")
 }
 
 func (a *App) printTrash(name string, t files.Trash, back bool) error {

@@ -73,7 +73,7 @@ func dropUnneeded(ctx context.Context, c *api.Client, s fileSpec, saved *atollv1
 			return false
 		}
 	}
-	_, err := c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: medium + "@" + number})
+	_, err := c.Versions.DeleteVersion(api.Confirmed(ctx), &atollv1.DeleteVersionRequest{Name: medium + "@" + number}) // This command has made it.
 	return err == nil
 }
 

@@ -274,7 +274,7 @@ need it. A protected version must be unprotected first.`,
 	}
 	snap.add(cmd)
 	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
-	return cmd
+	return addYes(cmd, "do not ask before a version that MiMei may refer to is deleted")
 }
 
 // deleteVersions deletes and tells what it gives back.
@@ -468,7 +468,7 @@ first, and that client's later requests fail.`,
 	}
 	cmd.Flags().BoolVar(&discard, "discard", false, "do not save the current state as a version")
 	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
-	addYes(cmd, writersUsage)
+	addYes(cmd, restoreUsage)
 	return cmd
 }
 
@@ -490,7 +490,7 @@ func (a *App) snapRollback() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
-	addYes(cmd, writersUsage)
+	addYes(cmd, restoreUsage)
 	snap.add(cmd)
 	return cmd
 }

@@ -119,3 +119,20 @@ func (q *request) expects(p place) error {
 	}
 	return nil
 }
+
+// matched returns the state of a file whose entity tag the request has named, or nil. Mounts take no turns, so the file
+// system must check it again as it makes the change.
+func (q *request) matched(p *place) *fs.Attr {
+	if p.got && strings.Contains(q.r.Header.Get("If-Match")+q.r.Header.Get("If"), etag(&p.attr)) {
+		return &p.attr
+	}
+	return nil
+}
+
+// changedSince turns the failure of that second check into a failed condition.
+func changedSince(seen *fs.Attr, err error) error {
+	if seen != nil && err == fs.ErrStale {
+		return fmt.Errorf("was changed meanwhile: %w", atoll.ErrConflict)
+	}
+	return err
+}

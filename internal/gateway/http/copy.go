@@ -38,6 +38,9 @@ func (q *request) copy() error {
 		return to.about(path, err)
 	}
 	if q.restores(&to) {
+		if err := q.confirmReturn(name, path); err != nil {
+			return err
+		}
 		if err := q.restore(&from.attr, &to); err != nil {
 			return to.about(path, explain(to.c, err))
 		}

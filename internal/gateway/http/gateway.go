@@ -66,6 +66,8 @@ type Gateway struct {
 	RenewDirLabel func(string) string
 	// DefaultLock, if set, returns the lock of a version that a restore stores now.
 	DefaultLock func(fs.Versioning) fs.ObjectLock
+	// RestoreLoss, if set, returns what would delete the files again that return to a path of a file system, or nil.
+	RestoreLoss func(ctx context.Context, name, path string) (*api.Loss, error)
 	// Note, if set, records an event about a file system. The text names no paths, since viewers read it.
 	Note func(ctx context.Context, name, text string)
 

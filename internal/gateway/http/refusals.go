@@ -22,6 +22,8 @@ func explain(c *fs.Client, err error) error {
 	case errors.Is(err, fs.ErrCrossDevice):
 		return api.WithHint(err, "the bucket keeps versions by their keys, so only S3 clients can move these objects")
 	case !errors.Is(err, fs.ErrPerm):
+	case c.Versioning().Mode != 0:
+		return api.WithHint(err, "the bucket locks each new object, so only S3 clients can store, replace or delete them; or "+flags)
 	case c.Versioning().State != fs.Unversioned:
 		return api.WithHint(err, "the bucket keeps versions, so only S3 clients can replace or delete its objects; or "+flags)
 	default:

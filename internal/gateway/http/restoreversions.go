@@ -66,7 +66,7 @@ func (r *restorer) key(a *fs.Attr, key string, p place) error {
 	if err != nil {
 		return err
 	}
-	if a.IsRegular() && (kept || original.Label != "" || original.Sequence != 0) {
+	if a.IsRegular() && (kept || original.Label != "" || original.Sequence != 0 || r.to.c.Versioning().Mode != 0) {
 		return r.newVersion(a, key, p)
 	}
 	if kept { // What takes its place is no object.

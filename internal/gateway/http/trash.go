@@ -21,7 +21,10 @@ func (q *request) trash() error {
 func (q *request) setTrash() error {
 	query := q.r.URL.Query()
 	if hour := query.Get("back"); hour != "" {
-		back, left, err := q.c.PutBack(q.ctx, hour)
+		if err := q.confirmReturn(q.name, ""); err != nil {
+			return err
+		}
+		back, left, err := q.c.PutBack(q.ctx, hour, q.CopyLabel)
 		if err != nil {
 			return q.about("", err)
 		}
@@ -47,4 +50,16 @@ func (q *request) setTrash() error {
 	}
 	q.note("keep deleted files of file system for %dd", days)
 	return q.trash()
+}
+
+// confirmReturn refuses an unconfirmed request that brings files back only for a rule to delete them again.
+func (q *request) confirmReturn(name, path string) error {
+	if q.RestoreLoss == nil {
+		return nil
+	}
+	loss, err := q.RestoreLoss(q.ctx, name, path)
+	if err != nil {
+		return err
+	}
+	return api.RefuseUnconfirmed(q.r, loss)
 }

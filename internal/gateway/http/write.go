@@ -265,7 +265,8 @@ func (q *request) publish(name string, p *place) (err error) {
 		}
 	}
 	if err == nil {
-		err = q.c.Rename(p.dir, name, p.dir, p.name, 0)
+		seen := q.matched(p)
+		err = changedSince(seen, q.c.ReplaceUnchanged(p.dir, name, p.name, seen))
 	}
 	if err != nil {
 		return errors.Join(err, q.c.Unlink(p.dir, name))
@@ -397,7 +398,14 @@ func (q *request) writePart(p *place, a attrs, off, n int64) error {
 			return err
 		}
 	}
-	return q.receive(p.attr.Ino, off, n)
+	if err := q.receive(p.attr.Ino, off, n); err != nil {
+		return err
+	}
+	now := *p // A move to another file system may have copied and removed the file before these bytes came.
+	if err := q.refresh(&now); err != nil || now.got && now.attr.Ino == p.attr.Ino {
+		return err
+	}
+	return fmt.Errorf("was moved, replaced or removed during the write: %w", atoll.ErrConflict)
 }
 
 // makeDir answers MKCOL.
@@ -523,6 +531,9 @@ func (q *request) delete() error {
 			if err := q.clear(p.attr.Ino); err != nil {
 				return err
 			}
+		}
+		if seen := q.matched(&p); seen != nil && !seen.IsDir() {
+			return q.releaseLocks(changedSince(seen, q.c.UnlinkUnchanged(p.dir, p.name, seen)))
 		}
 		return q.releaseLocks(q.unlink(p.dir, p.name, &p.attr))
 	})

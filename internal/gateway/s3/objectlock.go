@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -131,10 +132,14 @@ func (c lockConfiguration) parse() (v fs.Versioning, err error) {
 	return v, nil
 }
 
-// checkLength applies the cluster's cap to a retention that is set now.
-func (q *request) checkLength(length time.Duration) error {
-	if longest := q.LongestLock(); longest > 0 && length > longest+clock.MaxSkew {
+// checkLength applies the cluster's cap to a retention that is set now. Without a cap, it bounds those of users that
+// no administrator could end.
+func (q *request) checkLength(mode fs.RetentionMode, length time.Duration) error {
+	switch longest := q.LongestLock(); {
+	case longest > 0 && length > longest+clock.MaxSkew:
 		return refuse(400, "InvalidRetentionPeriod", "The cluster's setting max-lock allows a retention of at most %s.", atoll.FormatDuration(longest))
+	case longest == 0 && mode == fs.Compliance && length > api.MaxUserLock+clock.MaxSkew && !q.key.Admin:
+		return refuse(400, "InvalidRetentionPeriod", "Compliance mode lasts at most a year, until an administrator allows more with the setting max-lock.")
 	}
 	return nil
 }
@@ -146,7 +151,7 @@ func (q *request) putLockConfiguration() error {
 		return err
 	}
 	want, err := c.parse()
-	if err := cmp.Or(err, q.checkLength(want.DefaultRetention(q.Clock.Now()))); err != nil {
+	if err := cmp.Or(err, q.checkLength(want.Mode, want.DefaultRetention(q.Clock.Now()))); err != nil {
 		return err
 	}
 	before := q.store.Versioning()
@@ -220,7 +225,7 @@ func (q *request) checkRetention(l fs.ObjectLock) error {
 	case length <= 0:
 		return invalidArgument("A retention must end in the future.")
 	}
-	return q.checkLength(length)
+	return q.checkLength(l.Mode, length)
 }
 
 func parseLockHeaders(get func(string) string) (fs.ObjectLock, error) {

@@ -315,3 +315,15 @@ func TestVersionPageCostsTheSame(t *testing.T) {
 		})
 	}
 }
+
+func TestUsersLockForAYear(t *testing.T) {
+	g := newVersioned(t)
+	g.change(200, "PUT", "?object-lock", lockRule("COMPLIANCE", 366))
+	g.change(200, "PUT", "?object-lock", lockRule("GOVERNANCE", 367))
+	g.change(400, "PUT", "?object-lock", lockRule("COMPLIANCE", 367))
+	long := []string{headerLockMode, "COMPLIANCE", headerLockUntil, inDays(367)}
+	g.change(400, "PUT", "k", "", long...)
+	g.want(200, "", requestOf("root", "PUT", "/alice/k", "", long...))
+	g.gateway.LongestLock = func() time.Duration { return 400 * day }
+	g.change(200, "PUT", "k", "", long...)
+}

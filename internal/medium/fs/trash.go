@@ -237,8 +237,8 @@ func (c *Client) buryDir(parent uint64, name string) (bool, error) {
 
 // PutBack moves what was removed in an hour, named as its directory in TrashDir is, to where
 // it was; of several in one place the last. It returns how much that is, and how much stays
-// since its place is taken or gone.
-func (c *Client) PutBack(ctx context.Context, hour string) (back, left int, err error) {
+// since its place is taken or gone. restrict, unless nil, edits each label first, as in RestrictLabel.
+func (c *Client) PutBack(ctx context.Context, hour string, restrict func(string) string) (back, left int, err error) {
 	if _, err := time.Parse(trashHour, hour); err != nil {
 		return 0, 0, fmt.Errorf("hour %q: want one as %s, a directory in %s: %w", hour, trashHour, TrashDir, ErrInvalid)
 	}
@@ -258,6 +258,9 @@ func (c *Client) PutBack(ctx context.Context, hour string) (back, left int, err 
 		up, rest, _ := strings.Cut(name, "-")
 		_, old, _ := strings.Cut(rest, "-")
 		parent, err := strconv.ParseUint(up, 10, 64)
+		if err == nil && restrict != nil {
+			err = c.restrictEntry(dir.Ino, name, restrict)
+		}
 		if err == nil {
 			err = c.Rename(dir.Ino, name, parent, old, RenameNoReplace)
 		}
@@ -272,6 +275,19 @@ func (c *Client) PutBack(ctx context.Context, hour string) (back, left int, err 
 		}
 	}
 	return back, left, nil
+}
+
+// restrictEntry is RestrictLabel for a name. It skips what has no label, so it makes no file system a bucket.
+func (c *Client) restrictEntry(dir uint64, name string, restrict func(string) string) error {
+	a, err := c.f.trash.c.Lookup(dir, name)
+	if err != nil {
+		return err
+	}
+	o, err := c.Object(a.Ino)
+	if err != nil || o.Label == "" || restrict(o.Label) == o.Label {
+		return err
+	}
+	return c.RestrictLabel(a.Ino, restrict)
 }
 
 // janitor removes for good what was kept for long enough.

@@ -50,7 +50,7 @@ func TestTrash(t *testing.T) {
 	no(t, u.ReadDir(trash.Ino, 2, func(e *Entry) bool { hours = append(hours, e.Name); return true }))
 	back := 0
 	for _, hour := range hours {
-		n, _, err := u.PutBack(t.Context(), hour)
+		n, _, err := u.PutBack(t.Context(), hour, nil)
 		no(t, err)
 		back += n
 	}

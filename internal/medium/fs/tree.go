@@ -287,7 +287,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	if err != ErrNotExist || dir.gone() {
 		return Attr{}, err
 	}
-	if err := cmp.Or(f.forbid(dir, Immutable), noSpace, full, f.purse.pay(1)); err != nil && c != f.trash.c { // else nothing could be removed
+	if err := cmp.Or(f.forbid(dir, Immutable), f.forbidUnretained(dir, m.Mode), noSpace, full, f.purse.pay(1)); err != nil && c != f.trash.c { // else nothing could be removed
 		return Attr{}, err
 	}
 	b := f.index.batch()
@@ -484,7 +484,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	case full != nil:
 		return Attr{}, full
 	}
-	if err := cmp.Or(f.forbid(dir, Immutable), f.forbid(in, anyFlag)); err != nil {
+	if err := cmp.Or(f.forbid(dir, Immutable), f.forbid(in, anyFlag), f.forbidUnretained(dir, in.rec.mode)); err != nil {
 		return Attr{}, err
 	}
 	b := f.index.batch()
@@ -550,12 +550,15 @@ func (c *Client) UnlinkUnchanged(parent uint64, name string, seen *Attr) error {
 	if err := c.bury(parent, name); err != nil {
 		return err
 	}
-	return c.remove(parent, name, false, func(in *inode) error {
-		if seen != nil && (in.ino != seen.Ino || in.size != seen.Size || in.rec.mtime != seen.Mtime) {
-			return ErrStale
-		}
-		return nil
-	})
+	return c.remove(parent, name, false, func(in *inode) error { return requireUnchanged(in, seen) })
+}
+
+// requireUnchanged returns ErrStale unless seen is nil, or describes the contents of a locked inode, which may be nil.
+func requireUnchanged(in *inode, seen *Attr) error {
+	if seen != nil && (in == nil || in.ino != seen.Ino || in.size != seen.Size || in.rec.mtime != seen.Mtime) {
+		return ErrStale
+	}
+	return nil
 }
 
 // Rmdir removes an empty directory.
@@ -702,7 +705,12 @@ const (
 
 // Rename moves an entry, at one moment for everyone and for crashes.
 func (c *Client) Rename(parent uint64, name string, newParent uint64, newName string, flags uint32) error {
-	return c.renameLeaving(parent, name, newParent, newName, flags, nil)
+	return c.renameLeaving(parent, name, newParent, newName, flags, move{})
+}
+
+// ReplaceUnchanged renames a file over another in its directory. It returns ErrStale if that one has changed, as UnlinkUnchanged does.
+func (c *Client) ReplaceUnchanged(parent uint64, name, newName string, seen *Attr) error {
+	return c.renameLeaving(parent, name, parent, newName, 0, move{seen: seen})
 }
 
 // RenameWhiteout is Rename that leaves a whiteout of overlayfs under the old name, at the same
@@ -714,10 +722,10 @@ func (c *Client) RenameWhiteout(parent uint64, name string, newParent uint64, ne
 	if err := c.admitName(0); err != nil {
 		return err
 	}
-	return c.renameLeaving(parent, name, newParent, newName, flags, &Make{Mode: syscall.S_IFCHR, UID: uid, GID: gid})
+	return c.renameLeaving(parent, name, newParent, newName, flags, move{whiteout: &Make{Mode: syscall.S_IFCHR, UID: uid, GID: gid}})
 }
 
-func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, newName string, flags uint32, whiteout *Make) error {
+func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, newName string, flags uint32, m move) error {
 	defer c.f.did(opRename, time.Now())
 	f := c.f
 	if flags&^uint32(RenameNoReplace|RenameExchange) != 0 || flags == RenameNoReplace|RenameExchange {
@@ -742,7 +750,8 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 			return err
 		}
 	}
-	return c.rename(parent, name, newParent, newName, move{f: f, exchange: flags&RenameExchange != 0, noReplace: flags&RenameNoReplace != 0, whiteout: whiteout})
+	m.f, m.exchange, m.noReplace = f, flags&RenameExchange != 0, flags&RenameNoReplace != 0
+	return c.rename(parent, name, newParent, newName, m)
 }
 
 // rename is Rename with what else a move may be.
@@ -767,7 +776,7 @@ func (c *Client) rename(parent uint64, name string, newParent uint64, newName st
 	}
 	same := m.in == m.victim
 	b := f.index.batch()
-	err := cmp.Or(m.check(), m.permitted())
+	err := cmp.Or(m.check(), m.permitted(), requireUnchanged(m.victim, m.seen))
 	if err == nil && !same {
 		c.mark(b, 0)
 		b.note(m.do(b))
@@ -803,6 +812,7 @@ type move struct {
 	empty               bool // it has to be an empty directory
 
 	whiteout *Make // what is made under the old name, or nil
+	seen     *Attr // what the new name must still mean, or nil
 
 	from, to   *inode // directories
 	in, victim *inode // victim is nil if the new name is free

@@ -36,6 +36,23 @@ func (b *Backend) checkLockLength(length time.Duration) error {
 	return st.CheckLockLength(length)
 }
 
+// lockFor refuses a lock that only an administrator may set.
+func (r rights) lockFor(length time.Duration) error {
+	if r.b.cat.State().Overrides.MaxLock > 0 || length <= api.MaxUserLock+clock.MaxSkew {
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("only administrators may lock for more than a year: %w", atoll.ErrDenied),
+		`an administrator can allow that with "atoll config set max-lock"`)
+}
+
+func (r rights) updateVersion(_ context.Context, q *atollv1.UpdateVersionRequest) error {
+	return r.lockFor(q.LockUntil.AsTime().Sub(r.b.cat.Clock().Now())) // A missing time is in 1970.
+}
+
+func (r rights) setSchedule(_ context.Context, q *atollv1.SetScheduleRequest) error {
+	return r.lockFor(q.Lock.AsDuration())
+}
+
 // findToUpdateVersion checks a lock before the call is forwarded.
 func (b *Backend) findToUpdateVersion(ctx context.Context, name string, r *atollv1.UpdateVersionRequest) (catalog.Medium, error) {
 	if r.LockUntil != nil {

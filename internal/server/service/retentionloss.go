@@ -38,6 +38,23 @@ func (b *Backend) scheduleLoss(ctx context.Context, q *atollv1.SetScheduleReques
 	if err != nil {
 		return nil, err
 	}
+	loss, err := b.thinningLoss(ctx, rec, rules, q)
+	return loss.And(scheduleLockLoss(rec, q)), err
+}
+
+// scheduleLockLoss is the loss of a schedule's locks. A request without a lock keeps the present one.
+func scheduleLockLoss(rec catalog.Medium, q *atollv1.SetScheduleRequest) *api.Loss {
+	switch before, lock := settings.Of(rec).ScheduleLock, q.Lock.AsDuration(); {
+	case q.Lock == nil || lock < 0 || lock >= before:
+		return nil
+	case lock > 0:
+		return &api.Loss{Summary: fmt.Sprintf("shorten the locks of new versions of %q from %s to %s", rec.Name, atoll.FormatDuration(before), atoll.FormatDuration(lock))}
+	}
+	return &api.Loss{Summary: fmt.Sprintf("stop locking new versions of %q", rec.Name)}
+}
+
+// thinningLoss has the versions that only the present schedule keeps.
+func (b *Backend) thinningLoss(ctx context.Context, rec catalog.Medium, rules []settings.Rule, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
 	s := settings.Of(rec)
 	change := maintenance.ScheduleChange{After: rules, StopsSkipping: s.SkipUnchanged && q.SkipUnchanged != nil && !*q.SkipUnchanged}
 	change.Before, _ = settings.ParseSchedule(s.Schedule) // It was checked when it was set.

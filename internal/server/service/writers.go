@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
@@ -29,7 +30,8 @@ func (b *Backend) restoreLoss(ctx context.Context, q *atollv1.RestoreVersionRequ
 	if err != nil {
 		return nil, err
 	}
-	return b.writersLoss(ctx, rec)
+	loss, err := b.writersLoss(ctx, rec)
+	return loss.And(s3.RestoreLoss(settings.BucketRules.Of(rec), "", b.cat.Clock().Now())), err
 }
 
 func (b *Backend) resizeLoss(ctx context.Context, q *atollv1.ResizeVolumeRequest) (*api.Loss, error) {

@@ -74,21 +74,29 @@ export async function request(method, url, { body, headers, signal } = {}) {
 }
 
 /**
- * Makes a call of the control API. If the server wants a confirmation, it asks the user, and throws if they decline.
+ * Sends a request with the given further headers. If the server wants a confirmation, it asks the user, and throws if they decline.
+ * @param {(headers: Record<string, string>) => Promise<Response>} send
+ * @returns {Promise<Response>}
+ */
+export function confirming(send) {
+  return send({}).catch(async error => {
+    if (!(error instanceof UserError) || !error.loss) throw error
+    const { confirmLoss } = await import('./confirm.js') // Dialogs import this module.
+    if (!await confirmLoss(error.loss, error.lossItems)) throw new UserError('Nothing was changed.')
+    return send({ 'Atoll-Confirm': 'true' })
+  })
+}
+
+/**
+ * Makes a call of the control API, and asks for a confirmation if the server wants one.
  * @param {string} procedure such as "VolumeService/GetVolume"
  * @param {object} [message]
  * @param {AbortSignal} [signal]
  * @returns {Promise<any>}
  */
 export async function call(procedure, message = {}, signal) {
-  const send = (/** @type {Record<string, string>} */ headers) =>
-    request('POST', '/atoll.v1.' + procedure, { body: JSON.stringify(message), headers: { 'Content-Type': 'application/json', ...headers }, signal })
-  const response = await send({}).catch(async error => {
-    if (!(error instanceof UserError) || !error.loss) throw error
-    const { confirmLoss } = await import('./confirm.js') // Dialogs import this module.
-    if (!await confirmLoss(error.loss, error.lossItems)) throw new UserError('Nothing was changed.')
-    return send({ 'Atoll-Confirm': 'true' })
-  })
+  const response = await confirming(headers =>
+    request('POST', '/atoll.v1.' + procedure, { body: JSON.stringify(message), headers: { 'Content-Type': 'application/json', ...headers }, signal }))
   return overNetwork(response.json())
 }
 

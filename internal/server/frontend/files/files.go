@@ -45,6 +45,10 @@ func (f *Mounts) handler() http.Handler {
 	d.web.DefaultLock = func(v fs.Versioning) fs.ObjectLock {
 		return v.WithDefault(fs.ObjectLock{}, f.env.Catalog.Clock().Now(), f.env.Catalog.State().Overrides.MaxLock)
 	}
+	d.web.RestoreLoss = func(ctx context.Context, name, path string) (*api.Loss, error) {
+		rec, err := f.env.Catalog.MediumByName(ctx, name)
+		return s3.RestoreLoss(settings.BucketRules.Of(rec), path, f.env.Catalog.Clock().Now()), err
+	}
 	d.web.Note = func(ctx context.Context, name, text string) {
 		f.env.Events.Note(ctx, catalog.Event{Kind: "call", Text: text, Object: name, MediumKind: catalog.KindFS})
 	}
