@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -14,8 +15,7 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 )
 
-// cephConfig is a cluster on loopback or in the rig, without authentication or a client cache. Virtual
-// disks call themselves rotational, so it asks for the settings that Ceph has for SSDs.
+// cephConfig is a cluster on loopback or in the rig, without authentication or a client cache.
 const cephConfig = `[global]
 fsid = %[1]s
 mon_host = %[2]s
@@ -45,17 +45,22 @@ mon_data = %[3]s/$name
 osd_data = %[3]s/$name
 osd_objectstore = bluestore
 bluestore_block_size = %[4]d
-bluestore_debug_enforce_settings = ssd
-osd_op_num_shards = 8
-osd_op_num_threads_per_shard = 2
+%[7]s
 `
+
+// These are Ceph's defaults for each kind of disk. Virtual disks call themselves rotational, whatever they are.
+const (
+	cephOnSSDs      = "bluestore_debug_enforce_settings = ssd\nosd_op_num_shards = 8\nosd_op_num_threads_per_shard = 2"
+	cephOnHardDisks = "bluestore_debug_enforce_settings = hdd\nosd_op_num_shards = 5\nosd_op_num_threads_per_shard = 1"
+)
 
 // cephCluster is a monitor and three OSDs, each on a prewritten file.
 type cephCluster struct {
 	cleanups
 	dir      string
-	settings string // settings has more lines for the section [global].
-	pids     []int
+	settings string        // settings has more lines for the section [global].
+	disks    string        // disks is cephOnSSDs unless set.
+	pids     []int         // pids has the monitor, and then the OSDs.
 	hosts    []*rig.Server // If set, each has an OSD. The caller is within the first, which has the other daemons.
 }
 
@@ -118,7 +123,7 @@ func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 	}
 	id, monitor, monitorMap := newUUID(), fmt.Sprintf("[v2:%s:%d]", address, port), filepath.Join(c.dir, "monmap")
 	err = errors.Join(os.MkdirAll(filepath.Join(c.dir, "mon.a"), 0o700),
-		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings, network), 0o600))
+		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings, network, cmp.Or(c.disks, cephOnSSDs)), 0o600))
 	if err != nil {
 		return err
 	}

@@ -17,15 +17,14 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
-// cgroup is a memory cgroup below that of this process.
+// cgroup is a cgroup below that of this process.
 type cgroup struct {
 	dir string
 	v1  bool
 }
 
-// newCgroup makes a cgroup with a limit in bytes, and without swap. It needs root, and with version 2 a parent that
-// gives its children the memory controller.
-func newCgroup(limit int64) (*cgroup, error) {
+// makeCgroup needs root, and with version 2 a parent that gives its children the controller.
+func makeCgroup(controller string) (*cgroup, error) {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return nil, err
@@ -33,14 +32,44 @@ func newCgroup(limit int64) (*cgroup, error) {
 	g, parent := &cgroup{}, ""
 	for line := range strings.Lines(string(own)) {
 		switch f := strings.SplitN(strings.TrimSpace(line), ":", 3); { // The fields are number, controllers and path.
-		case len(f) == 3 && slices.Contains(strings.Split(f[1], ","), "memory"):
-			g.v1, parent = true, filepath.Join("memory", f[2])
+		case len(f) == 3 && slices.Contains(strings.Split(f[1], ","), controller):
+			g.v1, parent = true, filepath.Join(controller, f[2])
 		case len(f) == 3 && f[1] == "" && !g.v1:
 			parent = f[2]
 		}
 	}
 	if g.dir, err = os.MkdirTemp(filepath.Join("/sys/fs/cgroup", parent), "atoll-bench-"); err != nil {
-		return nil, fmt.Errorf("%w: it needs a memory cgroup: %w", errSkipped, err)
+		return nil, fmt.Errorf("%w: it needs a %s cgroup: %w", errSkipped, controller, err)
+	}
+	return g, nil
+}
+
+// onTenthOfCore holds a process to a tenth of a core while fn runs.
+func onTenthOfCore(pid int, fn func()) (err error) {
+	g, err := makeCgroup("cpu")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.Remove(g.dir)) }()
+	quota := "cpu.max"
+	if g.v1 {
+		quota = "cpu.cfs_quota_us"
+	}
+	if err := g.write(quota, "10000"); err != nil { // A period has 100,000 µs.
+		return fmt.Errorf("%w: it needs a cpu cgroup: %w", errSkipped, err)
+	}
+	if err := g.write("cgroup.procs", strconv.Itoa(pid)); err != nil {
+		return err
+	}
+	fn()
+	return (&cgroup{dir: filepath.Dir(g.dir)}).write("cgroup.procs", strconv.Itoa(pid))
+}
+
+// newCgroup makes a cgroup with a limit in bytes, and without swap.
+func newCgroup(limit int64) (*cgroup, error) {
+	g, err := makeCgroup("memory")
+	if err != nil {
+		return nil, err
 	}
 	memory, swap, noSwap := "memory.max", "memory.swap.max", "0"
 	if g.v1 {

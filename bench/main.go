@@ -79,6 +79,7 @@ func parts() []part {
 		{codedScenario("coded links", 300, rig.SSD()), 1, time.Second, nil},
 		{codedScenario("coded disks", 1000, narrowDisk()), 1, time.Second, nil},
 		{rigScenario("commits", (*versionsBench).commits), 5, 2 * time.Second, nil},
+		{rigScenario("overload", (*versionsBench).overload), 1, 30 * time.Second, nil},
 		{scenario{"idle servers", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
 	}
 	for _, s := range scenarios {
@@ -127,12 +128,12 @@ func main() {
 func parseFlags() (o options, list bool, err error) {
 	flag.BoolVar(&list, "list", false, "print the names that -only chooses from")
 	only := flag.String("only", "", "regular expression: scenarios and rows to run")
-	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced;\nof links peers: atoll, ceph, minio; of coded: atoll, minio")
+	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced;\nof links peers: atoll, ceph, minio; of coded: atoll, minio; of overload: atoll, ceph")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds; medians are reported (default 5 on three servers, otherwise 3)")
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
 	size := flag.String("size", "1G", "size of a volume or large file on three servers")
 	flag.IntVar(&o.mbits, "mbits", 0, "Mbit/s of a link (default 1000 in links peers, 100 in the other links scenarios)")
-	flag.TextVar(&o.trialNames, "figures", regexp.MustCompile(""), "regular expression: figures of links peers and links six")
+	flag.TextVar(&o.trialNames, "figures", regexp.MustCompile(""), "regular expression: figures of links peers and links six;\nrows of overload, such as 'hard disks, restart'")
 	flag.Int64Var(&o.scale, "scale", 1, "divide all other sizes and counts")
 	flag.StringVar(&o.serverMemory, "memory", "320M", "memory of a server in block, mount, filled and delay;\nlittle, so that reads reach the disk")
 	flag.StringVar(&o.dir, "dir", ".", "directory on the disk to measure; the data go into a new one in it")

@@ -117,6 +117,16 @@ func (s *Server) Running() bool {
 	return s.cmd != nil
 }
 
+// Pid returns the ID of the process, or 0 while there is none.
+func (s *Server) Pid() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cmd == nil {
+		return 0
+	}
+	return s.cmd.Process.Pid
+}
+
 // ended tells how the process ended, nil while it runs.
 func (s *Server) ended() error {
 	s.mu.Lock()
