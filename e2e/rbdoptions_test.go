@@ -42,10 +42,10 @@ func TestRBDOptions(t *testing.T) {
 		{"--dest-pool p --namespace n import --no-progress DIR/small f", 0, "", ""},
 		{"ls p/n -c DIR/missing.conf", 0, "a\ne\nf\n", ""},
 		{"ls p/n -c DIR/other.conf --server " + s.socket(), 0, "a\ne\nf\n", ""},
-		{"create thick -s 1 --thick-provision", 0, "", "rbd: warning: --thick-provision has no effect: space is taken when data is written, and cannot be reserved\n"},
-		{"rm thick --no-progress --rbd_move_to_trash_on_remove_expire_seconds 4000000000", 0, "", ""},
+		{"create kept -s 1", 0, "", ""},
+		{"rm kept --no-progress --rbd_move_to_trash_on_remove_expire_seconds 4000000000", 0, "", ""},
 	})
-	if out := s.atoll("rbd", "trash", "ls", "-l"); !regexp.MustCompile(`thick .* protected until .* 2[12]\d\d`).MatchString(out) {
+	if out := s.atoll("rbd", "trash", "ls", "-l"); !regexp.MustCompile(`kept .* protected until .* 2[12]\d\d`).MatchString(out) {
 		t.Errorf("the image does not expire in the next century:\n%s", out)
 	}
 	if r := command(t, env, "", atollPath, "rbd", "ls", "--conf", conf); r.code != 113 {

@@ -61,10 +61,8 @@ func invalidArgument(option string) error {
 	return &rbdFailure{1, fmt.Sprintf("the argument for option '--%s' is invalid", option)}
 }
 
-// warn reports an option that has no effect in Atoll. The command still runs.
-func (r *rbdCall) warn(option, why string) {
-	fmt.Fprintf(r.Err, "rbd: warning: %s has no effect: %s\n", option, why)
-}
+// refuse ends a command for an option that would have no effect in Atoll.
+func (r *rbdCall) refuse(option, why string) error { return unsupported(option + ": " + why)(r) }
 
 // applySettings turns the settings that are defaults of options into those options.
 func (r *rbdCall) applySettings() error {
@@ -81,7 +79,7 @@ func (r *rbdCall) applySettings() error {
 	}
 	for _, kind := range strings.Fields("iops read_iops write_iops bps read_bps write_bps") {
 		if name := "rbd_qos_" + kind + "_limit"; r.has(name) && r.option(name) != "0" {
-			r.warn("--"+name, `limits belong to an image; see "rbd config image set"`)
+			return r.refuse("--"+name, `limits belong to an image; see "rbd config image set"`)
 		}
 	}
 	if !r.has("timeout") {

@@ -37,7 +37,9 @@ func attachments() ([]cli.Attachment, error) {
 }
 
 func (r *rbdCall) deviceList() error {
-	r.checkDeviceType()
+	if err := r.checkDeviceType(); err != nil {
+		return err
+	}
 	all, err := attachments()
 	if err != nil {
 		return err

@@ -37,24 +37,27 @@ func whyNot(name string) string {
 	return ""
 }
 
-// checkDeviceType looks at --device-type. All types give the same device, so none is an error.
-func (r *rbdCall) checkDeviceType() {
+// checkDeviceType looks at --device-type. Linux's two types give the same device.
+func (r *rbdCall) checkDeviceType() error {
 	if t := r.option("device-type"); t != "" && t != "krbd" && t != "nbd" {
-		r.warn("--device-type "+t, "there is one kind of device")
+		return r.refuse("--device-type "+t, "there is one kind of device")
 	}
+	return nil
 }
 
 // mapOptions reads the options of "device map", or of "device unmap". The last of ro and rw wins, and --read-only
 // overrides both.
 func (r *rbdCall) mapOptions(unmap bool) (o mapOptions, err error) {
-	r.checkDeviceType()
+	if err := r.checkDeviceType(); err != nil {
+		return o, err
+	}
 	lists := r.opts["options"]
 	if !unmap {
 		lists = append([]string{r.option("rbd_default_map_options")}, lists...)
 	}
 	for _, name := range []string{"quiesce", "quiesce-hook", "show-cookie"} {
 		if r.has(name) {
-			return o, unsupported("--" + name + ": " + whyNot(name))(r)
+			return o, r.refuse("--"+name, whyNot(name))
 		}
 	}
 	for word := range strings.SplitSeq(strings.Join(lists, ","), ",") {
@@ -76,9 +79,9 @@ func (r *rbdCall) mapOptions(unmap bool) (o mapOptions, err error) {
 			}
 		case word == "", among(name, tuningOptions), settingName(name) != "":
 		case strings.HasPrefix(name, "encryption-"): // going on would store the data in the clear
-			return o, unsupported(name + ": images are not encrypted; use cryptsetup on the device")(r)
+			return o, r.refuse(name, "images are not encrypted; use cryptsetup on the device")
 		case whyNot(name) != "":
-			r.warn("-o "+name, whyNot(name))
+			return o, r.refuse("-o "+name, whyNot(name))
 		default: // The option may change what the device is, as a misspelt "ro" would.
 			return o, rbdInvalid("option '%s' of -o is not known, or its value is invalid", name)
 		}

@@ -83,18 +83,22 @@ func TestMapOptions(t *testing.T) {
 			t.Errorf("%s: %+v, %v %s; want %+v", line, got, err, stderr, want)
 		}
 	}
-	for _, line := range []string{"-t ggate", "-o device=/dev/nbd3", "-o quiesce", "-o notrim"} {
-		r, stderr := call(t, "map a -o name=admin,secret=x "+line)
-		if got, err := r.mapOptions(false); got != (mapOptions{}) || err != nil || strings.Count(stderr.String(), "rbd: warning: ") != 1 {
-			t.Errorf("%s: %+v, %v %s; want one warning", line, got, err, stderr)
-		}
-	}
 	for line, status := range map[string]int{
 		"--quiesce": 95, "--show-cookie": 95, "-o encryption-format=luks2": 95,
+		"-t ggate": 95, "-o device=/dev/nbd3": 95, "-o quiesce": 95, "-o notrim": 95,
 		"-o readonly": 22, "-o force": 22, "-o ro=0": 22, "-o io-timeout=x": 22, "-o _pool_ns=x": 22,
 	} {
 		if code, _, text := run(t, strings.Fields("rbd map a --server unix:/nowhere/s "+line)...); code != status {
 			t.Errorf("%s: status %d, want %d: %s", line, code, status, text)
+		}
+	}
+}
+
+func TestOptionsWithoutEffectAreRefused(t *testing.T) {
+	for _, option := range []string{"--thick-provision", "--mirror-image-mode snapshot", "--image-format 1", "--rbd_qos_iops_limit 100"} {
+		code, _, text := run(t, strings.Fields("rbd create a -s 1 --server unix:/nowhere/s "+option)...)
+		if code != 95 || !strings.Contains(text, strings.Fields(option)[0]) {
+			t.Errorf("%s: status %d: %s", option, code, text)
 		}
 	}
 }

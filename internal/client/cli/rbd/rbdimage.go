@@ -128,13 +128,13 @@ func (r *rbdCall) checkCreateOptions() error {
 		}
 	}
 	if r.option("image-format") == "1" {
-		r.warn("--image-format 1", "all images have format 2")
+		return r.refuse("--image-format 1", "all images have format 2")
 	}
 	if r.has("thick-provision") {
-		r.warn("--thick-provision", "space is taken when data is written, and cannot be reserved")
+		return r.refuse("--thick-provision", "space is taken when data is written, and cannot be reserved")
 	}
 	if r.has("mirror-image-mode") {
-		r.warn("--mirror-image-mode", "images are not mirrored")
+		return r.refuse("--mirror-image-mode", "images are not mirrored")
 	}
 	return nil
 }
