@@ -227,7 +227,7 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	if o.ReadOnly {
 		args = append(args, "--read-only")
 	}
-	if !o.Exclusive {
+	if !o.Exclusive && !o.ReadOnly {
 		args = append(args, "--shared")
 	}
 	if o.Force {
@@ -254,7 +254,7 @@ func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
 	if a.Server != "" {
 		args = append(args, "--server", a.Server)
 	}
-	if a.TokenFile != "" {
+	if a.TokenFile != "" && client.TakesToken(a.Server) {
 		args = append(args, "--token-file", a.TokenFile)
 	}
 	var at Attachment

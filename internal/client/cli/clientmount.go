@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/textfile"
+	"github.com/atollstore/atoll/internal/client/cli/client"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
@@ -43,7 +44,7 @@ func (a *App) clientMount(cmd *cobra.Command, what string, req *atollv1.MountReq
 		args = append(args, "--read-only")
 	}
 	for flag, file := range map[string]string{"--token-file": a.TokenFile, "--ca-file": a.CAFile} {
-		if file != "" {
+		if file != "" && (flag != "--token-file" || client.TakesToken(a.Server)) {
 			path, err := filepath.Abs(textfile.ExpandHome(file))
 			if err != nil {
 				return err

@@ -46,7 +46,7 @@ func flagRules() map[string][]flagRule {
 		"trash restore":        restoreTrash,
 		"user add":             {notEmpty("directory")},
 		"user passwd":          {excludes("keep", "no-password")},
-		"volume attach":        {notEmpty("mount"), excludes("foreground", "mkfs", "mount", "scope")},
+		"volume attach":        {notEmpty("mount"), excludes("foreground", "mkfs", "mount", "scope"), excludes("shared", "read-only")},
 		"volume create":        {excludes("order", "object-size")},
 		"volume export":        export,
 		"volume export-diff":   export,
@@ -78,6 +78,9 @@ func checkGlobalFlags(global *pflag.FlagSet) error {
 		if isGiven(f) && f.DefValue == "" && !hasValue(global.Lookup(pair[1])) {
 			return client.Usagef("--%s needs --%s", pair[0], pair[1])
 		}
+	}
+	if f := global.Lookup("token-file"); isGiven(f) && f.DefValue == "" && !client.TakesToken(global.Lookup("server").Value.String()) {
+		return client.Usagef("--token-file is for a server on TCP; a socket's clients are root without it")
 	}
 	return nil
 }

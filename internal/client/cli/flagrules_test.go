@@ -83,6 +83,10 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		"server --user atoll":                          "--user is for commands that call a server",
 		"rm disk1 --password-file alice.txt":           "--password-file needs --user",
 		"rm disk1 --token-file other-cluster":          "--token-file needs --server",
+		"rm disk1 --token-file f --server unix:/none":  "--token-file is for a server on TCP",
+		"volume attach disk1 --shared --read-only":     "--shared cannot be combined with --read-only",
+		"volume export disk1 f -o jsonl --format json": "--format json cannot be combined with --output jsonl",
+		"volume import f disk1 -o table --format json": "--format json cannot be combined with --output table",
 		"status --ca-file ca.pem":                      "--ca-file needs --server",
 	} {
 		var stderr strings.Builder

@@ -53,6 +53,9 @@ func (f *formatFlags) Type() string { return "string" }
 // requestedFormat returns the format that the flags select, or the zero Format.
 func (a *App) requestedFormat(cmd *cobra.Command, f *formatFlags) (diskimage.Format, error) {
 	if f.output != "" {
+		if cmd.Flags().Changed("output") && f.output != a.Output {
+			return diskimage.Format{}, client.Usagef("--format %s cannot be combined with --output %s", f.output, a.Output)
+		}
 		a.Output = f.output
 	}
 	want, err := diskimage.ParseFormat(f.image)

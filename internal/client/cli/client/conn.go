@@ -105,6 +105,11 @@ func (a *App) RememberServers() {
 	}
 }
 
+// TakesToken reports whether a value of --server names more than a Unix socket, at which a token has no effect.
+func TakesToken(server string) bool {
+	return server != "" && (!strings.HasPrefix(server, "unix:") || failover.IsList(server))
+}
+
 // dialer returns a function that connects to the selected server, and the token to use.
 func (a *App) dialer() (dial dialFunc, token string, err error) {
 	addr := a.Server
@@ -119,7 +124,7 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		}
 	}
 	token = os.Getenv("ATOLL_TOKEN")
-	if a.TokenFile != "" && (!strings.HasPrefix(addr, "unix:") || failover.IsList(addr)) {
+	if a.TokenFile != "" && TakesToken(addr) {
 		if token, err = textfile.ReadToken(a.TokenFile); err != nil {
 			return nil, "", fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)
 		}
