@@ -36,6 +36,11 @@ func (f *nodeFlags) add(app *cli.App, cmd *cobra.Command) {
 		RunE: func(_ *cobra.Command, args []string) error {
 			return api.WithHint(node.CheckDisk(args[0], args[1]), "mount it; for a bind mount or a plain directory, set server.checkDisks=false")
 		},
+	}, &cobra.Command{
+		Use: "check-data-dir DIR HOST_DIR", Short: "Check that a server's data directory is not on the root disk", Hidden: true, Args: cobra.ExactArgs(2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return api.WithHint(node.CheckBelowDisk(args[0], args[1]), "mount it; if it belongs on the root disk, set server.checkDataDir=false")
+		},
 	})
 }
 

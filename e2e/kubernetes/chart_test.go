@@ -70,6 +70,20 @@ func TestChartServesS3(t *testing.T) {
 	}
 }
 
+// A server must not start on the empty directory underneath a disk that is not mounted yet.
+func TestChartChecksDataDirectory(t *testing.T) {
+	tiertest.Extended(t)
+	const own = "server.dataDir=/mnt/ssd/atoll"
+	for values, want := range map[string]bool{
+		"server.s3=false": false, own: true, own + ",server.disks={/mnt/a},server.checkDisks=false": true, own + ",server.checkDataDir=false": false,
+	} {
+		manifests := render(t, values)
+		if strings.Contains(manifests, `[csi, check-data-dir, /data, "/mnt/ssd/atoll"]`) != want || strings.Contains(manifests, "initContainers:\n        - name: check-") != want {
+			t.Errorf("with %s, want the check: %v", values, want)
+		}
+	}
+}
+
 // Argo CD renders without a cluster, and takes every difference for a change.
 func TestChartRendersTheSameWithGivenSecrets(t *testing.T) {
 	tiertest.Extended(t)

@@ -92,7 +92,7 @@ func (c cluster) uninstall() {
 }
 
 func serverValues() []string {
-	return []string{"--set", "server.nodes={node1,node1,node1},server.disks={" + sandbox("disk") + "},server.dataDir=" + sandbox("data")}
+	return []string{"--set", "server.nodes={node1,node1,node1},server.disks={" + sandbox("disk") + "},server.checkDataDir=false,server.dataDir=" + sandbox("data")}
 }
 
 // healthy waits for a healthy cluster with three voting controllers.

@@ -22,6 +22,8 @@ server:
   disks: []
   # A server does not start unless a whole file system is mounted at each of them.
   checkDisks: true
+  # Nor does it start while a dataDir outside /var/lib is on the root disk, as it is before its own disk is mounted.
+  checkDataDir: true
 
   # Instead of nodes: this many servers on different nodes, each on a claim of a class of local disks.
   claims:

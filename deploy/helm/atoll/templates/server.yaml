@@ -95,9 +95,11 @@ spec:
         {{- if and $s.nodes $s.seLinuxOptions }}
         seLinuxOptions: {{ toJson $s.seLinuxOptions }}
         {{- end }}
-      {{- if and $s.disks $s.checkDisks }}
+      {{- $checkedDisks := ternary $s.disks list (not (empty $s.checkDisks)) }}
+      {{- $checkData := and $s.nodes $s.checkDataDir (not (hasPrefix "/var/lib/" $s.dataDir)) }}
+      {{- if or $checkedDisks $checkData }}
       initContainers:
-        {{- range $i, $dir := $s.disks }}
+        {{- range $i, $dir := $checkedDisks }}
         - name: check-disk{{ $i }}
           {{- include "atoll.image" $ | nindent 10 }}
           {{- include "atoll.unprivileged" $ | nindent 10 }}
@@ -106,6 +108,16 @@ spec:
           resources: {{ toJson $.Values.sidecars.resources }}
           volumeMounts:
             - {name: disk{{ $i }}, mountPath: /disk, readOnly: true}
+        {{- end }}
+        {{- if $checkData }}
+        - name: check-data-dir
+          {{- include "atoll.image" . | nindent 10 }}
+          {{- include "atoll.unprivileged" . | nindent 10 }}
+          args: [csi, check-data-dir, /data, {{ $s.dataDir | quote }}]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson .Values.sidecars.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /data, readOnly: true}
         {{- end }}
       {{- end }}
       containers:

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/client/csi/driver"
@@ -161,7 +162,8 @@ func (v *volume) growXFS(blocks uint64, maxInodePercent uint8) error {
 	return nil
 }
 
-func (v *volume) growUnmountedExt4(ctx context.Context) error {
+// growUnmountedExt4 has no journal's protection, so a version keeps the file system until it has grown.
+func (s *Service) growUnmountedExt4(ctx context.Context, v *volume) error {
 	if _, blocks, _, err := v.measure(); err != nil || blocks == 0 {
 		return err
 	}
@@ -170,7 +172,27 @@ func (v *volume) growUnmountedExt4(ctx context.Context) error {
 	if err := run(ctx, "e2fsck", "-f", "-p", v.Device); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != corrected) {
 		return err
 	}
-	return run(ctx, "resize2fs", v.Device)
+	return s.withVersion(ctx, v, func() error { return run(ctx, "resize2fs", v.Device) })
+}
+
+// withVersion runs grow, and leaves a version of the state before it unless it succeeds.
+func (s *Service) withVersion(ctx context.Context, v *volume, grow func() error) error {
+	const callTimeout = time.Minute
+	versions, name := s.o.Cluster.API.Versions, "before-growth-"+time.Now().UTC().Format("2006-01-02-150405")
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, err := versions.CreateVersion(call, &atollv1.CreateVersionRequest{Media: []string{v.Name}, Name: name, Memo: "ext4 before it grew"}); err != nil {
+		return fmt.Errorf("take a version first: %w", err)
+	}
+	if err := grow(); err != nil {
+		return fmt.Errorf("%w; the version %s has its earlier state", err, name)
+	}
+	call, cancel = context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, err := versions.DeleteVersion(call, &atollv1.DeleteVersionRequest{Name: v.Name + "@" + name}); err != nil {
+		s.o.Log.Warn("version not deleted after growth", "volume", v.ID, "name", v.Name, "kept", name, "err", err)
+	}
+	return nil
 }
 
 // openRoot opens the staging path if the device is mounted there. Otherwise an ioctl would reach

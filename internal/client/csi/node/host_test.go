@@ -27,6 +27,17 @@ const sampleMounts = `30 24 0:26 / /sys/fs/cgroup/unified rw shared:4 - cgroup2 
 42 24 0:51 / /empty rw - tmpfs  rw
 `
 
+func TestDataDirectoryIsBelowDisk(t *testing.T) {
+	for root, want := range map[string]bool{
+		"/atoll-server-0": true, "/atoll/atoll-server-0": true,
+		"/mnt/ssd/atoll/atoll-server-0": false, "/@/mnt/ssd/atoll/atoll-server-0": false,
+	} {
+		if got := (&mount{root: root}).isBelowDisk("/mnt/ssd/atoll/"); got != want {
+			t.Errorf("a mount of %s: %v", root, got)
+		}
+	}
+}
+
 func TestMountTable(t *testing.T) {
 	mounts := parseMounts(sampleMounts)
 	shared, device := &volume{Kind: "fs", Name: "kubernetes/pvc-1"}, &volume{Kind: "volume", DeviceID: unix.Mkdev(7, 3)}

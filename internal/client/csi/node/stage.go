@@ -180,7 +180,7 @@ func (s *Service) stageVolume(ctx context.Context, v *volume) error {
 	var notGrown error
 	offline := fsType == driver.Ext4 && !mayResizeMountedExt4()
 	if offline && !v.Access.ReadOnly {
-		notGrown = v.growUnmountedExt4(context.WithoutCancel(ctx)) // An offline resize is not journaled, so it must finish.
+		notGrown = s.growUnmountedExt4(context.WithoutCancel(ctx), v) // An offline resize is not journaled, so it must finish.
 	}
 	err = killingAtEnd(ctx, v, func() error {
 		err := v.mount(fsType)
