@@ -87,7 +87,7 @@ type Options struct {
 	Origin func(*tls.ConnectionState) string
 	// Flushed, unless nil, is called at the primary when a client empties a database. It must not wait.
 	Flushed func(user, addr, name string)
-	// Replaced, unless nil, is called there when a client gives a database other contents. It must not wait.
+	// Replaced, unless nil, is called there when a client gives a database other contents. It runs outside the loop.
 	Replaced func(user, addr, name, how string)
 	// Version is that of Atoll.
 	Version string

@@ -82,7 +82,7 @@ type Env struct {
 	Registry prometheus.Registerer
 }
 
-// Events is the part of health.EventLog that frontends use. Its methods do not wait.
+// Events is the part of health.EventLog that frontends use. Only Note waits, for a second at most.
 type Events interface {
 	Note(context.Context, catalog.Event)
 	Count(context.Context, catalog.Event)

@@ -26,10 +26,12 @@ type eventQueue struct {
 	mu    sync.Mutex
 	lanes []*lane
 	batch []catalog.Event // These have left their lanes, and are not recorded yet.
+	// written is closed and replaced when a batch is recorded.
+	written chan struct{}
 }
 
 func newEventQueue() *eventQueue {
-	q := &eventQueue{lanes: []*lane{ // The parts of a write add up to less than catalog.MaxEventsAtOnce.
+	q := &eventQueue{written: make(chan struct{}), lanes: []*lane{ // The parts of a write add up to less than catalog.MaxEventsAtOnce.
 		{class: catalog.AdminEvents, limit: 4096, perBatch: 50},
 		{class: catalog.UserEvents, limit: 4096, perBatch: 50},
 		{class: catalog.FlushEvents, limit: 4096, perBatch: 5},
@@ -74,6 +76,15 @@ func (q *eventQueue) done() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.batch = nil
+	close(q.written)
+	q.written = make(chan struct{})
+}
+
+// nextWrite returns a channel that the next call of done closes.
+func (q *eventQueue) nextWrite() <-chan struct{} {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.written
 }
 
 // changes returns the events that are not recorded yet, and that tell what a client has changed.
@@ -86,9 +97,11 @@ func (q *eventQueue) changes() []catalog.Event {
 			all = append(all, l.waiting[source]...)
 		}
 	}
-	return slices.DeleteFunc(all, func(e catalog.Event) bool {
-		return e.Classify() == catalog.ClusterEvents || e.Classify() == catalog.RefusalEvents
-	})
+	return slices.DeleteFunc(all, func(e catalog.Event) bool { return !isChange(e) })
+}
+
+func isChange(e catalog.Event) bool {
+	return e.Classify() != catalog.ClusterEvents && e.Classify() != catalog.RefusalEvents
 }
 
 // add queues an event. In a full lane, the source with the most events loses its newest.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -25,14 +27,18 @@ const (
 	trimAfter = 2500
 	// drainWait is how long a stopping server waits for its last changes to be recorded.
 	drainWait = time.Second
+	// recordWait is how long the answer to a change waits for its event.
+	recordWait = time.Second
 )
 
-// EventLog records this server's events asynchronously.
+// EventLog records this server's events.
 type EventLog struct {
 	opts    EventOptions
 	queue   *eventQueue
 	repeats *repeatCounter
 	wake    chan struct{}
+	// prompt says that Run would write an event immediately. Otherwise no call waits, so the log cannot slow calls to its own rate.
+	prompt atomic.Bool
 
 	// Only Run uses these fields.
 	untrimmed int
@@ -54,16 +60,43 @@ func NewEventLog(o EventOptions) *EventLog {
 	return &EventLog{opts: o, queue: newEventQueue(), repeats: newRepeatCounter(), wake: make(chan struct{}, 1)}
 }
 
-// Note queues an event for recording, with the client of ctx. Refusals are counted as by Count. It does not wait.
+// Note queues an event for recording, with the client of ctx. Refusals are counted as by Count. For a client's change it
+// waits, up to recordWait, until the event is in the catalog or else in the server's log, so that a crash after the answer cannot hide it.
 func (l *EventLog) Note(ctx context.Context, e catalog.Event) {
 	switch {
 	case l.opts.Offline:
 	case e.Class == catalog.RefusalEvents:
 		l.Count(ctx, e)
 	default:
-		l.queue.add(l.complete(ctx, e))
+		e = l.complete(ctx, e)
+		l.queue.add(e)
 		l.signal()
+		if isChange(e) && !l.awaitRecord(e) {
+			l.logEvent(slog.LevelInfo, "event queued", e)
+		}
 	}
+}
+
+// awaitRecord reports whether an event has left the queue soon.
+func (l *EventLog) awaitRecord(e catalog.Event) bool {
+	limit := time.NewTimer(recordWait)
+	defer limit.Stop()
+	for l.prompt.Load() {
+		written := l.queue.nextWrite()
+		if !slices.Contains(l.queue.changes(), e) {
+			return true
+		}
+		select {
+		case <-written:
+		case <-limit.C:
+			l.prompt.Store(false)
+		}
+	}
+	return false
+}
+
+func (l *EventLog) logEvent(level slog.Level, message string, e catalog.Event) {
+	l.opts.Log.Log(context.Background(), level, message, "event", e.Text, "object", e.Object, "user", e.Actor, "peer", e.Address)
 }
 
 // Count is Note for an event that a client may cause all day. Its repetitions become one event a minute.
@@ -113,8 +146,10 @@ func (l *EventLog) Run(ctx context.Context, cat *catalog.Catalog) {
 	defer refill.Stop()
 	trim := time.NewTicker(trimEvery)
 	defer trim.Stop()
+	defer l.prompt.Store(false)
 	var seen *catalog.State
 	for {
+		l.prompt.Store(tokens > 1 && !l.failing) // The last token is for a call that has not seen this yet.
 		changed := cat.Changed()
 		seen = l.noteState(ctx, seen, cat.State())
 		wake := l.wake
@@ -198,7 +233,7 @@ func (l *EventLog) Drain() error {
 		left = l.queue.changes()
 	}
 	for _, e := range left {
-		l.opts.Log.Warn("event not recorded", "event", e.Text, "object", e.Object, "user", e.Actor, "peer", e.Address)
+		l.logEvent(slog.LevelWarn, "event not recorded", e)
 	}
 	return nil
 }
