@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"os"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -88,11 +89,11 @@ func (e endpoint) close() error {
 	return unix.Close(e.fd)
 }
 
-func (e endpoint) unmount(dir string, flags int) error {
+func (e endpoint) unmount(owner *sync.WaitGroup, dir string, flags int) error {
 	if e.simulated != nil {
 		return e.simulated.Unmount(flags)
 	}
-	return unmount(dir, flags)
+	return unmountOwn(owner, dir, flags)
 }
 
 // find is the function find, which does not see a simulated mount.

@@ -101,6 +101,8 @@ type Mount struct {
 	wg      sync.WaitGroup
 	hangUp  func() // of a far one that is not root's: it answers with errors from then on
 
+	unmounting sync.WaitGroup // unmounting has the calls of umount2(2), which end with the connection.
+
 	replicas *Replicas // This is nil unless a relay may read from replicas.
 	flags    uintptr   // The mount began with these Options.Flags.
 
@@ -149,7 +151,8 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	}
 	if err != nil {
 		close(m.released)
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), e.close(), e.unmount(dir, unix.MNT_DETACH))
+		defer m.unmounting.Wait()
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), e.close(), e.unmount(&m.unmounting, dir, unix.MNT_DETACH))
 	}
 	if s.raw.asks {
 		m.mirror = nil
@@ -482,7 +485,7 @@ func (m *Mount) Unmount(force bool) error {
 	if m.mirror != nil { // its own files are no reason to stay
 		m.mirror.open(false)
 	}
-	err := m.dev.unmount(m.dir, flags)
+	err := m.dev.unmount(&m.unmounting, m.dir, flags)
 	switch {
 	case errors.Is(err, unix.EBUSY):
 		if m.mirror != nil {
@@ -500,6 +503,7 @@ func (m *Mount) Unmount(force bool) error {
 			return m.cut()
 		}
 		m.wg.Wait()
+		m.unmounting.Wait()
 	}
 	return nil
 }
@@ -515,6 +519,7 @@ func (m *Mount) Abort() error {
 		return errors.Join(err, fmt.Errorf("end the mount on %s: programs use it: %w", m.dir, atoll.ErrBusy))
 	}
 	m.wg.Wait()
+	m.unmounting.Wait()
 	return err
 }
 
@@ -628,11 +633,18 @@ func Clear(dir string) error {
 }
 
 // Leave ends a mount of another process, which notices, if nobody uses it and no change would be lost.
-func Leave(dir string) error {
+func Leave(dir string) error { return leave(dir, func() error { return unmount(dir, 0) }) }
+
+// LeavePaused is Leave for a mount that this process has paused. A goroutine of owner lasts until the caller ends the connection.
+func LeavePaused(owner *sync.WaitGroup, dir string) error {
+	return leave(dir, func() error { return unmountOwn(owner, dir, 0) })
+}
+
+func leave(dir string, unmount func() error) error {
 	if err := requireSynced(dir); err != nil {
 		return err
 	}
-	err := unmount(dir, 0)
+	err := unmount()
 	if errors.Is(err, unix.EBUSY) {
 		return fmt.Errorf("unmount %s: files are in use: %w", dir, atoll.ErrBusy)
 	} else if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -67,15 +68,16 @@ func inTree(connection int) bool {
 	return false
 }
 
-// unmountAsRoot is umount2(2), but returns once the mount has left the tree. The system call also waits for the answer
-// to DESTROY, and the caller may be the one who has to give that, or to end the connection.
-func unmountAsRoot(dir string, flags int) error {
+// unmountOwn is unmount for the process that has to answer DESTROY, or to end the connection. The system call waits for
+// that, so it runs in a goroutine of owner, and this returns once the mount has left the tree. Wait for owner only
+// after the connection has ended.
+func unmountOwn(owner *sync.WaitGroup, dir string, flags int) error {
 	at := find(dir)
 	if at == nil || !hasBlockDevice(at.minor) {
-		return unix.Unmount(dir, flags)
+		return unmount(dir, flags)
 	}
 	result := make(chan error, 1)
-	go func() { result <- unix.Unmount(dir, flags) }() // This stays until the connection ends, if nobody answers.
+	owner.Go(func() { result <- unmount(dir, flags) })
 	for {
 		select {
 		case err := <-result:

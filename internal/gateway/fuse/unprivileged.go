@@ -131,7 +131,7 @@ func mountAsUser(dir string, o Options, maxRead int) (int, error) {
 func unmount(dir string, flags int) error {
 	switch {
 	case os.Getuid() == 0:
-		return unmountAsRoot(dir, flags)
+		return unix.Unmount(dir, flags)
 	case find(dir) == nil:
 		return unix.EINVAL
 	case flags != 0:

@@ -407,12 +407,11 @@ func (f *Mounts) serve(m *fileMount, now *mounted, paused *fuse.Paused) {
 	}
 }
 
-// end ends a mount, whoever uses it. With keep it stays in the tree; only root could put
-// another in its place.
+// end ends a mount, whoever uses it. With keep it stays in the tree, so that no program
+// writes into the directory underneath.
 func (f *Mounts) end(now *mounted, keep bool) {
 	defer now.stay.Leave()
-	root := os.Getuid() == 0 || f.opts.Kernel != nil
-	if keep && root {
+	if keep {
 		err := now.Cut()
 		if err == nil {
 			return
@@ -686,7 +685,7 @@ func (f *Mounts) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (*
 	now, paused := m.now, m.paused
 	m.mu.Unlock()
 	if paused && !r.Force { // its open files may still go on
-		if err := fuse.Leave(m.Dir); errors.Is(err, atoll.ErrBusy) {
+		if err := fuse.LeavePaused(f.env.Group, m.Dir); errors.Is(err, atoll.ErrBusy) {
 			return nil, api.WithHint(err, "close what uses it, or add --force")
 		}
 	}
