@@ -1,7 +1,6 @@
 package listen
 
 import (
-	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -38,10 +37,9 @@ func peerUID(c net.Conn) (uint32, error) {
 	}
 	own, peer := addrPort(tcp.LocalAddr()), addrPort(tcp.RemoteAddr())
 	s, err := diagnoseSocket(peer, own)
-	if err != nil {
-		// A kernel without sock_diag does not find this end either.
-		if _, lacking := diagnoseSocket(own, peer); lacking != nil && isConnected(tcp) {
-			s, err = scanSockets(peer, own)
+	if errors.Is(err, errNoPeer) && isConnected(tcp) {
+		if _, err := diagnoseSocket(own, peer); err != nil { // The kernel does not find this end either.
+			return 0, errors.New("the kernel lacks the module tcp_diag")
 		}
 	}
 	switch {
@@ -157,38 +155,4 @@ func askSockDiag(request []byte) ([]byte, error) {
 	answer := make([]byte, binary.Size(diagReply{})) // The attributes that follow are cut off.
 	n, err := unix.Read(fd, answer)
 	return answer[:max(n, 0)], err
-}
-
-// scanSockets is diagnoseSocket for kernels and sandboxes without sock_diag. It reads the list of all sockets.
-func scanSockets(local, remote netip.AddrPort) (socketInfo, error) {
-	if local.Addr().Is4() {
-		if s, err := scanTable("/proc/net/tcp", tableAddress(local, 4), tableAddress(remote, 4)); err == nil {
-			return s, nil
-		}
-	}
-	return scanTable("/proc/net/tcp6", tableAddress(local, 16), tableAddress(remote, 16))
-}
-
-// tableAddress writes the last size bytes of an address, and its port, as /proc/net/tcp does.
-func tableAddress(a netip.AddrPort, size int) (text string) {
-	ip := a.Addr().As16()
-	for i := len(ip) - size; i < len(ip); i += 4 {
-		text += fmt.Sprintf("%08X", binary.NativeEndian.Uint32(ip[i:]))
-	}
-	return fmt.Sprintf("%s:%04X", text, a.Port())
-}
-
-func scanTable(path, local, remote string) (s socketInfo, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return s, err
-	}
-	defer f.Close()
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		if columns := strings.Fields(lines.Text()); len(columns) > 9 && columns[1] == local && columns[2] == remote {
-			_, err := fmt.Sscanf(columns[3]+" "+columns[7]+" "+columns[9], "%x %d %d", &s.state, &s.uid, &s.inode)
-			return s, err
-		}
-	}
-	return s, errNoPeer
 }

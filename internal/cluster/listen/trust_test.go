@@ -51,9 +51,6 @@ func TestPeerUID(t *testing.T) {
 			if got, err := peerUID(server); err != nil || got != uint32(uid) {
 				t.Errorf("%s, %s: user %d, %v", addr, state, got, err)
 			}
-			if s, err := scanSockets(addrPort(server.RemoteAddr()), addrPort(server.LocalAddr())); err != nil || !s.held() || s.uid != uint32(uid) {
-				t.Errorf("%s, %s: the table has %+v, %v", addr, state, s, err)
-			}
 			_ = client.CloseWrite()
 		}
 	}
