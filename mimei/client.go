@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/formats/value"
 )
 
@@ -90,7 +91,7 @@ func Dial(address string, conf *tls.Config) (*Client, error) {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, &Error{ErrArg, fmt.Sprintf("address %q: want https://HOST:PORT, HOST:PORT or unix:PATH", address)}
 	}
-	if ip := net.ParseIP(u.Hostname()); u.Scheme == "http" && !clear && u.Hostname() != "localhost" && !ip.IsLoopback() {
+	if u.Scheme == "http" && !clear && !atoll.Loopback(u.Hostname()) {
 		return nil, &Error{ErrArg, fmt.Sprintf("%s would get passwords and passports in clear; use https://%s, or clear:%s if nobody else can listen", address, u.Host, address)}
 	}
 	c.url = strings.Replace(u.Scheme, "http", "ws", 1) + "://" + u.Host + "/mimei/ws"

@@ -38,7 +38,7 @@ func Reachable(uri, host string, local bool) (string, bool) {
 		}
 		return u.String(), true
 	}
-	return uri, local || u.Hostname() != "localhost" && (ip == nil || !ip.IsLoopback())
+	return uri, local || !atoll.Loopback(u.Hostname())
 }
 
 // reachable returns those of a volume's addresses that can be reached from here.

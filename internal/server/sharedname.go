@@ -9,9 +9,9 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
 
@@ -94,7 +94,7 @@ func (s *Server) sharedURL(v *atollv1.Volume) string {
 	}
 	if v.Kind == string(catalog.KindFS) {
 		u := url.URL{Scheme: "https", Host: shared(s.apiAddr), Path: files.Prefix + v.Name + "/"}
-		if listen.Loopback(s.cfg.Listen) {
+		if atoll.Loopback(s.cfg.Listen) {
 			u.Scheme = "http"
 		}
 		return u.String()

@@ -97,7 +97,7 @@ func (a Address) Host() string {
 
 // Local reports whether the address is a socket or on loopback.
 func (a Address) Local() bool {
-	return a.Socket != "" || a.Host() == "localhost" || net.ParseIP(a.Host()).IsLoopback()
+	return a.Socket != "" || atoll.Loopback(a.Host())
 }
 
 func (a Address) usesTLS() bool { return strings.HasPrefix(a.URL, "https://") }

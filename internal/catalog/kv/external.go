@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 	"sync/atomic"
 
@@ -69,7 +68,7 @@ func (x ExternalEtcd) check(withTLS bool) error {
 		if withTLS || x.User == "" || strings.HasPrefix(endpoint, "https://") || strings.HasPrefix(endpoint, "unix:") || strings.HasPrefix(endpoint, "unixs:") {
 			continue
 		}
-		if host, _, _ := net.SplitHostPort(addr); host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		if !atoll.Loopback(addr) {
 			return fmt.Errorf("endpoint %s would get the password unencrypted; use https: %w", endpoint, atoll.ErrInvalid)
 		}
 	}

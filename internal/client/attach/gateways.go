@@ -3,12 +3,12 @@ package attach
 import (
 	"context"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
@@ -149,14 +149,9 @@ func parseURLs(urls []string) (list []nbd.Address) {
 // belong to another machine, unless the whole server listens on loopback.
 func tcpGateways(servers []*atollv1.Process, pattern nbd.Address) (list []nbd.Address) {
 	for _, p := range servers {
-		if local := isLoopback(p.Nbd); p.Nbd != "" && (!local || isLoopback(p.Api)) {
+		if local := atoll.Loopback(p.Nbd); p.Nbd != "" && (!local || atoll.Loopback(p.Api)) {
 			list = append(list, nbd.Address{Network: "tcp", Addr: p.Nbd, TLS: pattern.TLS || !local, Export: pattern.Export})
 		}
 	}
 	return list
-}
-
-func isLoopback(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr) // An invalid address counts as not loopback.
-	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,7 +58,7 @@ func ConsoleURL(ctx context.Context, c *api.Client) (url string, end time.Time, 
 		}
 		scheme := "https"
 		if host, _, err := net.SplitHostPort(p.Api); err == nil && !code.TLS {
-			if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
+			if atoll.Loopback(host) {
 				scheme = "http"
 			}
 		}

@@ -2,11 +2,10 @@ package cli
 
 import (
 	"context"
-	"net"
-	"net/netip"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // joinHint says how to use a join token at the answering server, and whether other machines can.
@@ -20,8 +19,7 @@ func joinHint(ctx context.Context, c *api.Client) string {
 		}
 	}
 	hint := "use it with: atoll server --join " + address + " --token TOKEN"
-	host, _, _ := net.SplitHostPort(address)
-	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
+	if atoll.Loopback(address) {
 		hint += "\nthis server listens on loopback, so other machines cannot join it; for them,\nrestart it with --listen ADDRESS:7400, an address of this machine that they reach"
 	} else {
 		hint += "\nor, for a service: atoll setup --listen ITS-ADDRESS --join " + address + " --token TOKEN"

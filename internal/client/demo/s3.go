@@ -16,7 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/backup/remote/objstore"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
 // DefaultS3 is where a demo serves S3 unless another program listens there.
@@ -37,7 +36,7 @@ const tourBucket = "tour-bucket"
 
 // useS3 puts an object with a new access key, and reads it as a file.
 func (t *tourist) useS3(ctx context.Context, addr string) (err error) {
-	if addr == "" || !listen.Loopback(addr) {
+	if addr == "" || !atoll.Loopback(addr) {
 		return nil
 	}
 	const name, content = "hello.txt", "the same file, by S3 and by path"

@@ -5,16 +5,6 @@ import (
 	"net"
 )
 
-// Loopback reports whether addr can be reached from this machine only.
-func Loopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
 // PortAfter returns addr with its port raised by n.
 func PortAfter(addr string, n int) string {
 	hostPart, port, err := net.SplitHostPort(addr)

@@ -66,7 +66,7 @@ type Policy struct {
 func PolicyFor(login Login, addrs ...string) Policy {
 	exposed := false
 	for _, addr := range addrs {
-		exposed = exposed || !Loopback(addr)
+		exposed = exposed || !atoll.Loopback(addr)
 	}
 	return Policy{TLS: exposed, Login: login == LoginAlways || login == LoginUnlessTrusted && exposed, Open: login == LoginNever}
 }

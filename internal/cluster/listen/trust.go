@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // rootsGroup is the group of a server that runs as root, since nobody should have to join the group root.
@@ -44,7 +45,7 @@ func (a account) peerOf(c net.Conn) api.Peer {
 		p.Trusted = p.Distrust == nil
 	default: // The network is in memory, so the client is this process.
 		p.Address, p.UID = addr.String(), a.uid
-		p.Loopback, p.Trusted = Loopback(p.Address), true
+		p.Loopback, p.Trusted = atoll.Loopback(p.Address), true
 	}
 	return p
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"syscall"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
@@ -23,11 +24,11 @@ func (c *Config) ClientAddr(addr string) string {
 	apiHost, _, _ := net.SplitHostPort(c.Listen)
 	wildcard := host == "" || net.ParseIP(host).IsUnspecified()
 	switch {
-	case wildcard && listen.Loopback(c.Listen):
+	case wildcard && atoll.Loopback(c.Listen):
 		host = cmp.Or(c.ClientAdvertise, c.Advertise, host)
 	case wildcard:
 		host = cmp.Or(c.ClientAdvertise, c.Advertise, apiHost)
-	case host == apiHost, c.behindNAT && !listen.Loopback(addr): // Behind NAT, the advertised host leads to this one.
+	case host == apiHost, c.behindNAT && !atoll.Loopback(addr): // Behind NAT, the advertised host leads to this one.
 		host = cmp.Or(c.Advertise, host)
 	}
 	return net.JoinHostPort(host, port)
@@ -37,7 +38,7 @@ func (c *Config) ClientAddr(addr string) string {
 // advertised host is no address of this machine. It must be called before c is shared.
 func (c *Config) DetectNAT() {
 	_, _, noPort := net.SplitHostPort(c.NBD)
-	ownAddress := noPort == nil && !listen.Loopback(c.NBD) && c.ClientAddr(c.NBD) != c.Reach(c.NBD)
+	ownAddress := noPort == nil && !atoll.Loopback(c.NBD) && c.ClientAddr(c.NBD) != c.Reach(c.NBD)
 	if !ownAddress || c.Advertise == "" || c.ClientAdvertise != "" {
 		return
 	}

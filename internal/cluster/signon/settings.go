@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -181,6 +180,5 @@ func validate(p *catalog.Provider) error {
 
 // isSecure reports whether what is sent to a URL is safe from others on the network.
 func isSecure(u *url.URL) bool {
-	ip, _ := netip.ParseAddr(u.Hostname()) // A name leaves the zero address.
-	return u.Scheme == "https" && u.Hostname() != "" || u.Scheme == "http" && (u.Hostname() == "localhost" || ip.IsLoopback())
+	return u.Scheme == "https" && u.Hostname() != "" || u.Scheme == "http" && atoll.Loopback(u.Hostname())
 }

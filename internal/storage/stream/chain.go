@@ -2,13 +2,11 @@ package stream
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
@@ -40,7 +38,7 @@ func (n *Nodes) chainOf(s *writerSeg) (chain []int) {
 	hostOf := func(i int) string { return st.Nodes[s.ids[i]].Host }
 	for i, node := range s.nodes {
 		_, remote := node.(*wire.Client)
-		if remote && hostOf(i) != here && !onLoopback(st.Nodes[s.ids[i]]) {
+		if remote && hostOf(i) != here && !atoll.Loopback(st.Nodes[s.ids[i]].Addr) {
 			chain = append(chain, i)
 		}
 	}
@@ -51,11 +49,6 @@ func (n *Nodes) chainOf(s *writerSeg) (chain []int) {
 	}
 	first := max(slices.IndexFunc(chain, func(i int) bool { return hostOf(i) > here }), 0)
 	return slices.Concat(chain[first:], chain[:first])
-}
-
-func onLoopback(rec catalog.Node) bool {
-	addr, err := netip.ParseAddrPort(rec.Addr)
-	return err == nil && addr.Addr().IsLoopback()
 }
 
 // chainLink is what this server knows about forwarding from one host to another.

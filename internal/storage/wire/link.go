@@ -83,7 +83,7 @@ func newLink(o linkOptions) *link {
 	if strings.HasPrefix(o.addr, "unix:") {
 		o.tls = nil
 	}
-	if onLoopback(o.addr) {
+	if atoll.Loopback(o.addr) {
 		o.stripeRate = 0
 	}
 	l := &link{o: o, bulk: semaphore.NewWeighted(bulkWindow)}

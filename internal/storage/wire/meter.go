@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,10 +39,4 @@ func (m *meter) reaches(rate int) bool {
 		m.rate, m.began = float64(m.bytes.Swap(0))/age.Seconds(), time.Now()
 	}
 	return m.rate >= float64(rate)
-}
-
-// onLoopback reports whether no link lies on the way to an address.
-func onLoopback(addr string) bool {
-	parsed, err := netip.ParseAddrPort(addr)
-	return err == nil && parsed.Addr().IsLoopback()
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/primary/route"
 )
@@ -26,7 +25,7 @@ const askTimeout = time.Second
 func ClientHost(addr, api, advertised string) string {
 	host := hostOf(addr)
 	wildcard := host == "" || net.ParseIP(host).IsUnspecified()
-	if wildcard || host == hostOf(api) && !listen.Loopback(addr) {
+	if wildcard || host == hostOf(api) && !atoll.Loopback(addr) {
 		return cmp.Or(advertised, hostOf(api))
 	}
 	return host
@@ -44,8 +43,8 @@ func alike(ours, theirs catalog.Sentinel) bool {
 
 // suits reports whether the clients of self can use another server with the same settings.
 func suits(self, other *catalog.Process) bool {
-	sameMachine := hostOf(self.Wire) == hostOf(other.Wire) || listen.Loopback(self.Wire) && listen.Loopback(other.Wire)
-	reachable := sameMachine || !listen.Loopback(other.Sentinel.Addr)
+	sameMachine := hostOf(self.Wire) == hostOf(other.Wire) || atoll.Loopback(self.Wire) && atoll.Loopback(other.Wire)
+	reachable := sameMachine || !atoll.Loopback(other.Sentinel.Addr)
 	return alike(self.Sentinel, other.Sentinel) && reachable && !other.Challenged && !other.Duty.Leaving && self.Linked(other)
 }
 
