@@ -26,7 +26,7 @@ func (s *Session) SetSentinel(ctx context.Context, gateway Sentinel) error {
 }
 
 // RedisPort reserves a TCP port for one database name at all servers. It outlasts the database, because
-// clients remember addresses, until another name needs the port.
+// clients remember addresses, until it is released.
 type RedisPort struct {
 	Port int    `json:"port"`
 	Name string `json:"name"` // Name is as SELECT takes it, so db0 is each user's own.
@@ -59,17 +59,12 @@ func (c *Catalog) RedisPort(ctx context.Context, port int) (RedisPort, error) {
 	return decodeRedisPort(got[0])
 }
 
-// ReserveRedisPort stores p in place of old, which is zero for a free port, and returns the reservation that
-// holds. It changes nothing if old has been replaced, or if a medium has old's name.
-func (c *Catalog) ReserveRedisPort(ctx context.Context, p, old RedisPort) (RedisPort, error) {
+// ReserveRedisPort stores p if its port is free, and returns the reservation that holds.
+func (c *Catalog) ReserveRedisPort(ctx context.Context, p RedisPort) (RedisPort, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	w, key := c.mark(), redisPortKey(p.Port)
-	conditions := []Cmp{{Key: key, Rev: old.Revision}}
-	if old.Name != "" {
-		conditions = append(conditions, Cmp{Key: nameKey(old.Name)})
-	}
-	res, ok, err := c.commit(ctx, w, Txn{If: conditions, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
+	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
 	if err == nil && !ok {
 		p, err = decodeRedisPort(res.Got[0])
 	}
@@ -77,6 +72,22 @@ func (c *Catalog) ReserveRedisPort(ctx context.Context, p, old RedisPort) (Redis
 		return RedisPort{}, fmt.Errorf("reserve a port: %w", err)
 	}
 	return p, nil
+}
+
+// ReleaseRedisPort ends a reservation, if it still holds. It returns ErrBusy while a medium has its name.
+func (c *Catalog) ReleaseRedisPort(ctx context.Context, p RedisPort) error {
+	ctx, done := bound(ctx)
+	defer done()
+	key := redisPortKey(p.Port)
+	conditions := []Cmp{{Key: key, Rev: p.Revision}, {Key: nameKey(p.Name)}}
+	res, ok, err := c.commit(ctx, "", Txn{If: conditions, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+	if err == nil && !ok && res.Got[0].Mod == p.Revision {
+		err = fmt.Errorf("%q still exists: %w", p.Name, atoll.ErrBusy)
+	}
+	if err != nil {
+		return fmt.Errorf("release port %d: %w", p.Port, err)
+	}
+	return nil
 }
 
 func redisPortKey(port int) string { return redisPortPrefix + hex8(uint32(port)) }

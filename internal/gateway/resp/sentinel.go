@@ -59,6 +59,8 @@ type Topology interface {
 	Monitored(ctx context.Context, user string) ([]Master, error)
 	// Ports has this server serve some names, and become the master of those that have none.
 	Ports(ctx context.Context, user string, names []string) []Port
+	// Remove frees the ports of a database that is gone. It returns ErrNotExist if the user may free none.
+	Remove(ctx context.Context, user, name string) error
 	// Sentinels returns the addresses of the other servers. It does not wait.
 	Sentinels() []string
 	// Watch calls changed whenever a master may have changed, until ctx ends.
@@ -113,7 +115,7 @@ func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
 	topology := c.l.s.o.Topology
 	switch sub := a[1]; {
 	case is(sub, "help"):
-		c.help("SENTINEL", "GET-MASTER-ADDR-BY-NAME <database>", "MASTER <database>", "MASTERS", "REPLICAS <database>", "SENTINELS <database>")
+		c.help("SENTINEL", "GET-MASTER-ADDR-BY-NAME <database>", "MASTER <database>", "MASTERS", "REMOVE <database>", "REPLICAS <database>", "SENTINELS <database>")
 	case topology == nil:
 		c.fail("ERR this server is no Sentinel, because its setting redis-ports is none")
 	case is(sub, sentinelPorts) && c.relayed:
@@ -137,6 +139,8 @@ func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
 		c.withMaster(a[2], c.noSuchMaster, func(Master) { c.describeSentinels() })
 	case (is(sub, "replicas") || is(sub, "slaves")) && len(a) == 3: // Only a primary answers reads.
 		c.withMaster(a[2], c.noSuchMaster, func(Master) { c.array(0) })
+	case is(sub, "remove") && len(a) == 3:
+		c.removeMaster(string(a[2]))
 	case is(sub, "failover"):
 		c.fail("ERR SENTINEL FAILOVER is not supported by Atoll; 'atoll move' changes a database's primary")
 	default:
@@ -145,6 +149,25 @@ func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
 }
 
 func (c *conn) noSuchMaster() { c.fail("ERR No such master with that name") }
+
+func (c *conn) removeMaster(name string) {
+	s, user := c.l.s, c.user
+	c.leaveFor(func() func() {
+		ctx, cancel := context.WithTimeout(s.running, lookupTimeout)
+		defer cancel()
+		err := s.o.Topology.Remove(ctx, user, name)
+		return func() {
+			switch {
+			case err == nil:
+				c.ok()
+			case errors.Is(err, atoll.ErrNotExist):
+				c.noSuchMaster()
+			default:
+				c.fail("ERR " + err.Error())
+			}
+		}
+	})
+}
 
 // lookup asks a Topology for some of a user's masters.
 type lookup func(ctx context.Context, user string) ([]Master, error)
@@ -194,7 +217,7 @@ func (c *conn) lookUp(find lookup, reply func([]Master)) {
 func (c *conn) reachable(addr string) (host, port string) {
 	host, port, _ = net.SplitHostPort(addr)
 	local, _, _ := net.SplitHostPort(c.at)
-	if (host == "localhost" || net.ParseIP(host).IsLoopback()) && !net.ParseIP(local).IsLoopback() {
+	if atoll.Loopback(host) && !atoll.Loopback(local) {
 		host = local
 	}
 	return host, port

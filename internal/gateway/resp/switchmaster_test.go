@@ -40,6 +40,8 @@ func (s *scriptedTopology) Masters(ctx context.Context, user string) ([]resp.Mas
 	return s.Monitored(ctx, user)
 }
 
+func (s *scriptedTopology) Remove(context.Context, string, string) error { return nil }
+
 func (s *scriptedTopology) Sentinels() []string { return nil }
 
 func (s *scriptedTopology) Watch(ctx context.Context, changed func()) {

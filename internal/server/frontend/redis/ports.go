@@ -73,7 +73,7 @@ type servedPort struct {
 }
 
 // open serves the names, and returns their ports. Those that fail get 0, and the error is one of theirs.
-// The caller has found the names in the catalog, so their reservations cannot be replaced any more.
+// The caller has found the names in the catalog, so their reservations cannot be released any more.
 func (p *portSet) open(ctx context.Context, user string, names []string) (ports []int, err error) {
 	ports = p.lookUp(names)
 	if !slices.Contains(ports, 0) && p.stillReserved(ctx, names, ports) {
@@ -145,15 +145,19 @@ func (all reservations) admit(who auth.Principal, name string) error {
 	return nil
 }
 
-// unused returns the reservations of names that no database has, the oldest first. Each user may have a
-// database with a numbered name, so those are never among them.
-func (all reservations) unused(databases []catalog.Medium) (list []catalog.RedisPort) {
+// mayRelease reports whether a user may free a port. Each user may have a database with a numbered name, so those stay.
+func mayRelease(who auth.Principal, r catalog.RedisPort) bool {
+	return (who.Admin || r.User == who.Name) && !resp.Numbered(r.Name)
+}
+
+// unused returns the reservations that a user may release, of names that no database has, the oldest first.
+func (all reservations) unused(who auth.Principal, databases []catalog.Medium) (list []catalog.RedisPort) {
 	exists := make(map[string]bool, len(databases))
 	for _, m := range databases {
 		exists[m.Name] = true
 	}
 	for _, r := range all {
-		if !exists[r.Name] && !resp.Numbered(r.Name) && r.Revision != 0 { // One without a revision has just been made.
+		if !exists[r.Name] && mayRelease(who, r) {
 			list = append(list, r)
 		}
 	}
@@ -162,7 +166,7 @@ func (all reservations) unused(databases []catalog.Medium) (list []catalog.Redis
 }
 
 // withReservations calls fn with the catalog's reservations, while nobody else changes listeners. It first
-// closes those whose ports have gone to other names.
+// closes those whose ports were released.
 func (p *portSet) withReservations(ctx context.Context, fn func(reservations) error) error {
 	if err := p.opening.Acquire(ctx, 1); err != nil {
 		return fmt.Errorf("wait to open a port: %w: %w", err, atoll.ErrTimeout)
@@ -203,63 +207,77 @@ func (p *portSet) reopen(r catalog.RedisPort) bool {
 }
 
 func (p *portSet) add(ctx context.Context, who auth.Principal, names []string, all reservations) (failed error) {
-	databases := sync.OnceValues(func() ([]catalog.Medium, error) { return p.databases(ctx) })
 	for _, name := range names {
-		if err := p.addName(ctx, who, name, all, databases); errors.Is(err, atoll.ErrTooLarge) {
+		if err := p.addName(ctx, who, name, all); errors.Is(err, atoll.ErrTooLarge) {
 			failed = err
 		} else if err != nil {
 			return err
 		}
 	}
+	if failed == nil {
+		return nil
+	}
+	existing, err := p.databases(ctx)
+	if unused := all.unused(who, existing); err == nil && len(unused) > 0 {
+		return fmt.Errorf("%w; or stop the clients of a removed database, and free its port: SENTINEL REMOVE %s", failed, unused[0].Name)
+	}
 	return failed
 }
 
-// addName takes a free port if it can, and otherwise that of a removed database. A user who may have no further
-// port can take only one of that user's own.
-func (p *portSet) addName(ctx context.Context, who auth.Principal, name string, all reservations, databases func() ([]catalog.Medium, error)) error {
+// addName takes a free port. It never takes that of a removed database, whose clients may reconnect without asking a Sentinel.
+func (p *portSet) addName(ctx context.Context, who auth.Principal, name string, all reservations) error {
 	for _, r := range all {
 		if r.Name == name && p.reopen(r) {
 			return nil
 		}
 	}
-	refusal, allowed := all.admit(who, name), p.front.cfg.Ports
-	cause := errors.New("all are reserved")
-	take := func(port int) (done bool, err error) {
-		p.close(all[port].Name, port)
+	if err := all.admit(who, name); err != nil {
+		return err
+	}
+	allowed, cause := p.front.cfg.Ports, errors.New("all are reserved")
+	// The hash makes it unlikely that a port gets another name after a restore of the catalog has lost its reservation.
+	start := int(crc32.ChecksumIEEE(fmt.Append(nil, p.front.env.Catalog.State().Cluster.ID, name)) % uint32(allowed.count))
+	for i := range allowed.count {
+		port := allowed.first + (start+i)%allowed.count
+		if all[port].Name != "" {
+			continue
+		}
 		l, err := p.listen(port)
 		if err != nil {
 			cause = err
-			return false, nil
+			continue
 		}
-		all[port], err = p.front.env.Catalog.ReserveRedisPort(ctx, catalog.RedisPort{Port: port, Name: name, User: who.Name}, all[port])
+		all[port], err = p.front.env.Catalog.ReserveRedisPort(ctx, catalog.RedisPort{Port: port, Name: name, User: who.Name})
 		if err == nil && all[port].Name == name {
 			p.serve(l, all[port])
-			return true, nil
+			return nil
 		}
-		err = errors.Join(err, l.Close())
-		return err != nil, err
-	}
-	// The hash makes it unlikely that a port gets another name after a restore of the catalog has lost its reservation.
-	start := int(crc32.ChecksumIEEE(fmt.Append(nil, p.front.env.Catalog.State().Cluster.ID, name)) % uint32(allowed.count))
-	for i := 0; i < allowed.count && refusal == nil; i++ {
-		if port := allowed.first + (start+i)%allowed.count; all[port].Name == "" {
-			if done, err := take(port); done {
-				return err
-			}
+		if err := errors.Join(err, l.Close()); err != nil {
+			return err
 		}
 	}
-	existing, err := databases()
+	return fmt.Errorf("no port of %v is free for database %q (%v); widen --redis-ports: %w", allowed, name, cause, atoll.ErrTooLarge)
+}
+
+// release frees the ports of a name that no database has. It returns ErrNotExist if the user may free none.
+func (p *portSet) release(ctx context.Context, user, name string) error {
+	who, err := p.front.env.Auth.Identify(ctx, auth.LoggedIn(user))
 	if err != nil {
 		return err
 	}
-	for _, r := range all.unused(existing) {
-		if allowed.contains(r.Port) && (refusal == nil || r.User == who.Name) {
-			if done, err := take(r.Port); done {
-				return err
+	return p.withReservations(ctx, func(all reservations) error {
+		outcome := atoll.ErrNotExist
+		for _, r := range all {
+			if r.Name != name || !mayRelease(who, r) {
+				continue
 			}
+			if outcome = p.front.env.Catalog.ReleaseRedisPort(ctx, r); outcome != nil {
+				break
+			}
+			p.close(name, r.Port)
 		}
-	}
-	return cmp.Or(refusal, fmt.Errorf("no port of %v is free for database %q (%v); widen --redis-ports: %w", allowed, name, cause, atoll.ErrTooLarge))
+		return outcome
+	})
 }
 
 // listen uses the host of the gateway's own address, and so has the same policy.

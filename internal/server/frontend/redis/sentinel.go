@@ -101,6 +101,11 @@ func (t *topology) Master(ctx context.Context, user, name string) (resp.Master, 
 	return masters[0], nil
 }
 
+// Remove implements resp.Topology.
+func (t *topology) Remove(ctx context.Context, user, name string) error {
+	return t.ports.release(ctx, user, name)
+}
+
 // find returns ErrNotExist for all that is not a database which the user may use.
 func (t *topology) find(ctx context.Context, user, name string) (database, error) {
 	missing := fmt.Errorf("database %.128q: %w", name, atoll.ErrNotExist)

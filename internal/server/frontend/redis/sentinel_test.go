@@ -127,7 +127,7 @@ func testSentinelPortKeepsItsName(t *testing.T) {
 	stale.want("$-1", "GET k")
 }
 
-// Names take the ports of removed databases, the oldest first. A connection keeps the name that it came for.
+// A name takes the port of a removed database only once that was freed. A connection keeps the name that it came for.
 func TestSentinelReusesPorts(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -147,6 +147,18 @@ func testSentinelReusesPorts(t *testing.T) {
 		clienttest.Succeeds(t)(s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: name}))
 	}
 	createNamed(t, s, "new", "")
+	if reply := c.master("new"); !strings.HasSuffix(reply, "SENTINEL REMOVE a") {
+		t.Errorf("while a's clients may run, new is at %s", reply)
+	}
+	dialMaster(t, addr["a"]).want("-ERR no such database", "SET k lost")
+	if reply := c.flat("SENTINEL REMOVE kept"); !strings.Contains(reply, "still exists") {
+		t.Errorf("free the port of a database: %s", reply)
+	}
+	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "secret"}))
+	alice := dialRedis(t, s)
+	alice.wantFlat("+OK", "AUTH alice secret")
+	alice.wantFlat("-ERR No such master with that name", "SENTINEL REMOVE a")
+	c.wantFlat("+OK", "SENTINEL REMOVE a")
 	c.wantFlat(addr["a"], "SENTINEL get-master-addr-by-name new")
 	dialMaster(t, addr["a"]).want("+OK", "SET k new")
 	stale.want("-ERR no such database", "GET k")
@@ -156,7 +168,10 @@ func testSentinelReusesPorts(t *testing.T) {
 	ports, err := cat.RedisPorts(t.Context())
 	clienttest.NoError(t, err)
 	for _, old := range ports {
-		now, err := cat.ReserveRedisPort(t.Context(), catalog.RedisPort{Port: old.Port, Name: "other"}, old)
+		if old.Name == "b" {
+			clienttest.NoError(t, cat.ReleaseRedisPort(t.Context(), old))
+		}
+		now, err := cat.ReserveRedisPort(t.Context(), catalog.RedisPort{Port: old.Port, Name: "other"})
 		if err != nil || (now.Name == "other") != (old.Name == "b") {
 			t.Errorf("the port of %s is now that of %s: %v", old.Name, now.Name, err)
 		}
