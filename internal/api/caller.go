@@ -24,7 +24,7 @@ type Caller struct {
 	Member string // id of the server of the cluster that calls, if one does
 	Roles  []string
 	Dir    string // as auth.Principal.Dir; no request from outside has one
-	// Grant is set for a caller who has logged in at this server, or has shown another server's token.
+	// Grant is set for a caller who has logged in at this server, or has shown a server's token.
 	Grant *Grant
 }
 
@@ -178,13 +178,11 @@ func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, err
 		return root, nil
 	}
 	got, ok := strings.CutPrefix(r.Header.Get("Authorization"), bearer)
-	if ok && o.Token != "" && subtle.ConstantTimeCompare([]byte(secretIn(got)), []byte(secretIn(o.Token))) == 1 {
-		return root, nil
-	}
 	if ok && o.PeerGrant != nil {
-		if root.Grant = o.PeerGrant(got); root.Grant != nil {
-			return root, nil
-		}
+		root.Grant = o.PeerGrant(got)
+	}
+	if root.Grant != nil || ok && o.Token != "" && subtle.ConstantTimeCompare([]byte(secretIn(got)), []byte(secretIn(o.Token))) == 1 {
+		return root, nil
 	}
 	return Caller{}, errNoCredential
 }

@@ -24,6 +24,8 @@ type Grant struct {
 	Attachments context.Context
 	// Stamp is a secret that identifies the account, and the password if Attachments ends with that.
 	Stamp string
+	// ByToken says that the grant and its stamp are those of a server's root token, and not of a user.
+	ByToken bool
 }
 
 // ended reports whether a login is over. It is always false for a nil grant.

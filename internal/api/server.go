@@ -98,7 +98,7 @@ type Options struct {
 	TLS bool
 	// Cluster is the cluster's ID, by which clients recognize its servers.
 	Cluster string
-	// PeerGrant, if set, returns the grant of a bearer token that is root's at another server, or nil.
+	// PeerGrant, if set, returns the grant of a bearer token that is root's at any server of the cluster, or nil.
 	PeerGrant func(token string) *Grant
 }
 

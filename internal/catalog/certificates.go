@@ -22,6 +22,8 @@ type Certificate struct {
 	Knows string `json:"knows,omitempty"`
 	// TokenHash lets the other servers accept root's token of this server.
 	TokenHash string `json:"tokenHash,omitempty"`
+	// BindsTokens says that the server accepts NBD access keys that are bound to a root token. Release 0.5.0 drops it at the server's start.
+	BindsTokens bool `json:"bindsTokens,omitempty"`
 	// Release and Level are those of the program that the server last started with. Older releases
 	// drop both when they note their certificate, which they do at each start.
 	Release string `json:"release,omitempty"`
@@ -70,7 +72,7 @@ func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time
 			have.Host = n.Host
 		}
 		if n.By != "" {
-			have.By, have.Knows, have.TokenHash = n.By, n.Knows, n.TokenHash
+			have.By, have.Knows, have.TokenHash, have.BindsTokens = n.By, n.Knows, n.TokenHash, n.BindsTokens
 			have.Release, have.Level, have.OnlyController = n.Release, n.Level, n.OnlyController
 		}
 		if at = n.Issued; !at.After(have.Revoked) {

@@ -20,7 +20,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
 	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, listen.PolicyFor(s.cfg.PrivateMetrics, s.cfg.Listen))}
-	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.PeerGrant
+	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.TokenGrant
 	o.SignOn = s.signOn
 	o.TLS = listen.PolicyFor(listen.LoginUnlessTrusted, s.cfg.Listen).TLS
 	if s.opts.Faults {

@@ -62,7 +62,12 @@ func (l *Service) Hold(r Right, end func()) (release func()) {
 	if r == (Right{}) {
 		return func() {}
 	}
-	return l.HoldWhile(r.basis(), r.check, func(error) { end() })
+	return l.HoldWhile(r.basis(), func(f catalog.Facts) error {
+		if r.token != "" && !l.Tokens.TokenWorks(r.token) {
+			return errTokenEnded
+		}
+		return r.check(f)
+	}, func(error) { end() })
 }
 
 // HoldWhile is Hold for a gateway with rules of its own. The right lasts while check returns nil for the records of

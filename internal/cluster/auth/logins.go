@@ -18,6 +18,8 @@ type Service struct {
 	Keys Keys
 	// Note records an event. It may be replaced before the first login.
 	Note func(context.Context, catalog.Event)
+	// Tokens may be set before the first login. Without it, no key of a root token opens a volume.
+	Tokens Tokens
 
 	lifetimes lifetimes
 	holders   *holders

@@ -15,6 +15,7 @@ import (
 type Right struct {
 	user  string // It is empty for a key that belongs to no user.
 	terms terms  // They are zero if the user was authenticated elsewhere, or has no record.
+	token string // It is the stamp of the root token that has fetched a key, if any.
 
 	medium atoll.MediumID // It is 0 if no change of a medium matters.
 	owner  string         // The medium had this owner.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,10 +15,20 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
+// Tokens tells of the servers' root tokens, by their api.Grant.Stamp. Its methods do not wait.
+type Tokens interface {
+	// TokenStamps lists all that are known, including some that have ended.
+	TokenStamps() []string
+	// TokenWorks reports whether this server accepts one now.
+	TokenWorks(stamp string) bool
+}
+
+var errTokenEnded = fmt.Errorf("the root token that has fetched the key has ended: %w", atoll.ErrDenied)
+
 // BindKeys replaces the keys in a volume's addresses by keys that last only as long as the caller's grant. The primary
-// cannot issue those, because a forwarded call does not name its user. Root's token and names without a record keep
-// plain keys. A grantee never gets a plain key, and gets the server's socket, whose clients may do everything,
-// only if there is no other address.
+// cannot issue those, because a forwarded call does not name its user. Root on the socket and names without a record keep
+// plain keys, and so does a root token while some server cannot check its keys. A grantee never gets a plain key,
+// and gets the server's socket, whose clients may do everything, only if there is no other address.
 func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volume) error {
 	if err := l.addLoopbackKeys(ctx, who, v); err != nil {
 		return err
@@ -31,7 +40,7 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 	for i, address := range v.Urls {
 		at := strings.LastIndex(address, "@@") + len("@@")
 		hasKey := at >= len("@@") && IsKey(address[at:])
-		if !hasKey {
+		if !hasKey || who.Grant != nil && who.Grant.ByToken && !l.allServersBindTokens() {
 			continue
 		}
 		stamp, err := l.callersStamp(ctx, who)
@@ -60,7 +69,8 @@ func (l *Service) addLoopbackKeys(ctx context.Context, who api.Caller, v *atollv
 	// A user of this machine can also have logged in at its public address, where the account is unknown.
 	untrusted := !peer.Trusted && (peer.Loopback || peer.Address != "" && !who.Root)
 	lacksKey := func(address string) bool {
-		return !isSocket(address) && !strings.Contains(address, "@@") && (peer.Loopback || onLoopback(address))
+		u, err := url.Parse(address)
+		return !isSocket(address) && !strings.Contains(address, "@@") && (peer.Loopback || err == nil && atoll.Loopback(u.Hostname()))
 	}
 	if !untrusted || who.Member != "" || !slices.ContainsFunc(v.Urls, lacksKey) {
 		return nil
@@ -81,17 +91,23 @@ func (l *Service) addLoopbackKeys(ctx context.Context, who api.Caller, v *atollv
 	return nil
 }
 
-func onLoopback(address string) bool {
-	u, err := url.Parse(address)
-	return err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
-}
-
 // loadKeys reads the secret of keys when it is first needed. A server whose clients are all trusted never needs it.
 func (l *Service) loadKeys(ctx context.Context) error {
 	if l.Keys.secret.Load() != nil {
 		return nil
 	}
 	return l.Keys.Load(ctx, l.cat)
+}
+
+func (l *Service) allServersBindTokens() bool {
+	st := l.cat.State()
+	for _, p := range st.Processes {
+		own := catalog.Certificate{Server: p.Member}
+		if p.API != "" && !st.Certificates[own.Subject()].BindsTokens {
+			return false
+		}
+	}
+	return true
 }
 
 // callersStamp returns the stamp for a caller's keys, or "". Curve's gateway passes only a name.
@@ -109,7 +125,7 @@ func (l *Service) callersStamp(ctx context.Context, who api.Caller) (string, err
 	return stampOf(u), err
 }
 
-// keyRight is findRight for a volume's key: a plain one, or that of a user who may still take the action.
+// keyRight is findRight for a volume's key: a plain one, that of a root token that still works, or that of a user who may still take the action.
 func (l *Service) keyRight(ctx context.Context, key string, act Action, what string, rec catalog.Medium) (Right, error) {
 	if err := l.loadKeys(ctx); err != nil {
 		return Right{}, err
@@ -117,6 +133,13 @@ func (l *Service) keyRight(ctx context.Context, key string, act Action, what str
 	now := time.Now()
 	if l.Keys.opens(rec, key, now, "") {
 		return Right{}.to(act, rec), nil
+	}
+	if l.Tokens != nil {
+		for _, stamp := range l.Tokens.TokenStamps() {
+			if l.Keys.opens(rec, key, now, stamp) && l.Tokens.TokenWorks(stamp) {
+				return Right{token: stamp}.to(act, rec), nil
+			}
+		}
 	}
 	users, err := l.users(ctx)
 	if err != nil {

@@ -130,7 +130,7 @@ func (s *Membership) revokedChanged(ctx context.Context, r pki.Revoked) error {
 func (s *Membership) noteCertificate(ctx context.Context, m *pki.Member, next string) error {
 	_, err := s.cat.NoteCertificate(ctx, catalog.Certificate{
 		Server: m.ID(), Host: s.session().Process().Host, Issued: time.Now(), Expires: m.Expires(), By: m.CAHash(), Knows: next,
-		TokenHash: tokenHash(s.home.Token), Release: s.session().Process().Version, Level: s.opts.Level,
+		TokenHash: tokenHash(s.home.Token), BindsTokens: true, Release: s.session().Process().Version, Level: s.opts.Level,
 		OnlyController: slices.Equal(s.cfg.Roles, []string{ControllerRole}),
 	})
 	return err
