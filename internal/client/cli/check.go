@@ -380,7 +380,7 @@ func (s *checkSum) end(err error) error {
 		}
 		s.broken = errors.Join(s.broken, s.a.Plain(all))
 	}
-	some := func(n int) string { return fmt.Sprintf("%d of %s", n, plural(len(s.all), "medium", "media")) }
+	some := func(n int) string { return fmt.Sprintf("%d of %s", n, api.Counted(len(s.all), "medium", "media")) }
 	switch {
 	case s.damaged > 0 && !s.read:
 		return errors.Join(api.WithHint(fmt.Errorf("%s damaged: %w", some(s.damaged), atoll.ErrCorrupt), verifyHint), err)
@@ -399,7 +399,7 @@ func (s *checkSum) end(err error) error {
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
 	}
 	if s.a.Output == "table" {
-		fmt.Fprintf(s.a.Out, "%s consistent\n", plural(len(s.all), "medium", "media"))
+		fmt.Fprintf(s.a.Out, "%s consistent\n", api.Counted(len(s.all), "medium", "media"))
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (a *App) encryptionStatusCommand() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				return showReply(ctx, a, c.Keys.GetEncryption, &atollv1.GetEncryptionRequest{}, func(r *atollv1.GetEncryptionResponse) {
 					a.Wrapped("encryption ", encryptionText(r.Encryption))
-					fmt.Fprintf(a.Out, "encrypted  %s\n", plural(int(r.EncryptedMedia), "medium", "media"))
+					fmt.Fprintf(a.Out, "encrypted  %s\n", api.Counted(int(r.EncryptedMedia), "medium", "media"))
 					var rows [][]string
 					for _, m := range r.Plaintext {
 						rows = append(rows, []string{m.Name, m.State, m.Encryption})
@@ -116,7 +116,7 @@ func encryptionText(e *atollv1.Encryption) string {
 		text += "; it waits until all servers are upgraded and up"
 	}
 	if e.PlaintextMedia > 0 {
-		text += "; " + plural(int(e.PlaintextMedia), "medium holds", "media hold") + " plaintext"
+		text += "; " + api.Counted(int(e.PlaintextMedia), "medium holds", "media hold") + " plaintext"
 	}
 	return text
 }

@@ -81,7 +81,7 @@ func (a *App) printTrash(name string, t files.Trash, back bool) error {
 	case a.Output != "table":
 		return a.Plain(t)
 	case back:
-		fmt.Fprintf(a.Out, "%s put back\n", plural(t.Back, "file or directory", "files and directories"))
+		fmt.Fprintf(a.Out, "%s put back\n", api.Counted(t.Back, "file or directory", "files and directories"))
 		if t.Left > 0 {
 			a.Hint("%d remain in .trash: the original path exists or its directory is gone", t.Left)
 		}

@@ -57,7 +57,7 @@ func (a *App) printMaintenance(req *atollv1.StartMaintenanceRequest, r *atollv1.
 		fmt.Fprintf(a.Out, "host %s is in maintenance until %s\n", req.Host, r.Until.AsTime().Local().Format(time.DateTime+" MST"))
 	}
 	if r.HandedOver > 0 {
-		fmt.Fprintf(a.Out, "%s handed over\n", plural(int(r.HandedOver), "medium", "media"))
+		fmt.Fprintf(a.Out, "%s handed over\n", api.Counted(int(r.HandedOver), "medium", "media"))
 	}
 	for _, w := range r.Warnings {
 		a.Wrapped("  note: ", w)

@@ -300,7 +300,7 @@ func (a *App) printCopyStates(media []*atollv1.CopyState) {
 	a.Table([]string{"NAME", "REMOTE", "STATE", ">VERSION", ">AGE", ">EVERY", "KEEP"}, rows)
 	for _, c := range media {
 		if c.DamagedCopies > 0 {
-			a.Wrapped("  - ", fmt.Sprintf("%s: %s at %s", c.Medium, plural(int(c.DamagedCopies), "damaged copy", "damaged copies"), c.Remote))
+			a.Wrapped("  - ", fmt.Sprintf("%s: %s at %s", c.Medium, api.Counted(int(c.DamagedCopies), "damaged copy", "damaged copies"), c.Remote))
 		}
 		if c.Error != "" {
 			a.Wrapped("  - ", fmt.Sprintf("%s: %s", c.Medium, c.Error))
@@ -344,7 +344,7 @@ func copyLine(c *atollv1.CopyState) string {
 
 // remoteLine describes a remote for "atoll status".
 func remoteLine(r *atollv1.RemoteSummary) string {
-	text := fmt.Sprintf("%s: %s", r.Name, plural(int(r.Media), "medium", "media"))
+	text := fmt.Sprintf("%s: %s", r.Name, api.Counted(int(r.Media), "medium", "media"))
 	if r.Overdue > 0 {
 		text += fmt.Sprintf(", %d overdue", r.Overdue)
 	}

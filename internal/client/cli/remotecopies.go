@@ -335,7 +335,7 @@ In a bucket with Object Lock, the data stay until their locks end.`,
 			return a.runRemoteTasks(cmd, func(ctx context.Context, c *api.Client) (*atollv1.RemoteTasks, error) {
 				r, err := c.Remotes.PruneRemote(ctx, q)
 				if err == nil && a.Output == "table" {
-					fmt.Fprintf(a.Out, "deleted %s\n", plural(len(r.Notes), "copy", "copies"))
+					fmt.Fprintf(a.Out, "deleted %s\n", api.Counted(len(r.Notes), "copy", "copies"))
 					r.Notes = nil
 				}
 				return r, err
@@ -362,7 +362,7 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 				}
 			})
 		}
-		proceed, err = a.confirm("permanently delete %s from %s?", plural(len(r.Notes), "copy", "copies"), q.Remote)
+		proceed, err = a.confirm("permanently delete %s from %s?", api.Counted(len(r.Notes), "copy", "copies"), q.Remote)
 		return err
 	})
 	return proceed, err

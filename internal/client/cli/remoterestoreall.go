@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
@@ -10,7 +11,7 @@ import (
 // printRestoredCluster says what a restore has created besides media. c may be nil.
 func (a *App) printRestoredCluster(c *atollv1.RestoredCluster) {
 	if keys := int(c.GetAccessKeys()); keys > 0 {
-		fmt.Fprintf(a.Out, "restored %s\n", plural(keys, "access key", "access keys"))
+		fmt.Fprintf(a.Out, "restored %s\n", api.Counted(keys, "access key", "access keys"))
 	}
 	for _, setting := range c.GetSettings() {
 		fmt.Fprintf(a.Out, "restored the setting %s\n", client.Printable(setting))
@@ -19,8 +20,8 @@ func (a *App) printRestoredCluster(c *atollv1.RestoredCluster) {
 	if users+directories+rules == 0 {
 		return
 	}
-	fmt.Fprintf(a.Out, "restored %s, %s and %s of cluster %.8s (%s)\n", plural(users, "user", "users"),
-		plural(directories, "directory", "directories"), plural(rules, "rule", "rules"), client.Printable(c.Id), shortTime(c.Time.AsTime()))
+	fmt.Fprintf(a.Out, "restored %s, %s and %s of cluster %.8s (%s)\n", api.Counted(users, "user", "users"),
+		api.Counted(directories, "directory", "directories"), api.Counted(rules, "rule", "rules"), client.Printable(c.Id), shortTime(c.Time.AsTime()))
 	for _, name := range c.Rules {
 		a.Hint("paused until you run %q (not in a drill)", "atoll remote rule resume "+name)
 	}

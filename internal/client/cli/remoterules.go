@@ -171,7 +171,7 @@ func (a *App) printRule(r *atollv1.RemoteRule) {
 		return
 	}
 	fmt.Fprintf(a.Out, "%s: copies %s to %s every %s, keeping %s\n",
-		r.Name, plural(int(r.Media), "medium", "media"), r.Remote, atoll.FormatDuration(r.Interval.AsDuration()), ruleKeep(r))
+		r.Name, api.Counted(int(r.Media), "medium", "media"), r.Remote, atoll.FormatDuration(r.Interval.AsDuration()), ruleKeep(r))
 }
 
 func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest) *cobra.Command {

@@ -64,7 +64,7 @@ func omittedError(r *atollv1.RemoteTasks) error {
 	if r.Omitted == 0 {
 		return fmt.Errorf("not all users, access keys, settings, directories and rules could be restored: %w", cause)
 	}
-	return fmt.Errorf("%s could not be restored: %w", plural(int(r.Omitted), "copy", "copies"), cause)
+	return fmt.Errorf("%s could not be restored: %w", api.Counted(int(r.Omitted), "copy", "copies"), cause)
 }
 
 func remoteTaskError(t *atollv1.Task) error {

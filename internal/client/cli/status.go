@@ -91,7 +91,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	}
 	a.printUnprotected("           ", s.Unprotected)
 	if s.LockedMedia > 0 {
-		fmt.Fprintf(a.Out, "locked     up to %s in %s\n", a.Size(s.LockedBytes), plural(int(s.LockedMedia), "medium", "media"))
+		fmt.Fprintf(a.Out, "locked     up to %s in %s\n", a.Size(s.LockedBytes), api.Counted(int(s.LockedMedia), "medium", "media"))
 	}
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
@@ -122,7 +122,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 			fmt.Fprintf(a.Out, "           s3 %s\n", p.S3)
 		}
 		if p.Media > 0 && !s.Stale {
-			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
+			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", api.Counted(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
 		}
 	}
 	fmt.Fprintf(a.Out, "cluster    %s   atoll %s\n", s.ClusterId, s.Version)
@@ -248,10 +248,10 @@ func copiesOf(s *atollv1.GetStatusResponse) string {
 	if s.UsableTotalBytes <= 0 {
 		return ""
 	}
-	copies := plural(int((s.RawTotalBytes+s.UsableTotalBytes/2)/s.UsableTotalBytes), "replica", "replicas")
+	copies := api.Counted(int((s.RawTotalBytes+s.UsableTotalBytes/2)/s.UsableTotalBytes), "replica", "replicas")
 	switch {
 	case s.MediaBelowDefault > 0:
-		return fmt.Sprintf(" at %s; %s fewer", copies, plural(int(s.MediaBelowDefault), "medium has", "media have"))
+		return fmt.Sprintf(" at %s; %s fewer", copies, api.Counted(int(s.MediaBelowDefault), "medium has", "media have"))
 	case len(s.Problems) > 0 && s.Health != "healthy":
 		return " at " + copies
 	}
@@ -259,14 +259,7 @@ func copiesOf(s *atollv1.GetStatusResponse) string {
 }
 
 // count is a number of things in words: "1 node", "3 nodes".
-func count(n int, what string) string { return plural(n, what, what+"s") }
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
-}
+func count(n int, what string) string { return api.Counted(n, what, what+"s") }
 
 func (a *App) nodeCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "node", Short: "List, add, drain and remove storage nodes", GroupID: "look"}

@@ -260,7 +260,7 @@ func (a *App) purge(ctx context.Context, c *api.Client, req *atollv1.PurgeTrashR
 	}
 	return a.Show(r, func() {
 		if what == "" {
-			what = plural(int(r.Removed), "medium", "media")
+			what = api.Counted(int(r.Removed), "medium", "media")
 		}
 		room := ""
 		if r.Bytes > 0 {
@@ -268,7 +268,7 @@ func (a *App) purge(ctx context.Context, c *api.Client, req *atollv1.PurgeTrashR
 		}
 		fmt.Fprintf(a.Out, "permanently removed %s%s\n", what, room)
 		if r.Protected > 0 {
-			fmt.Fprintf(a.Out, "kept %s with protected versions\n", plural(int(r.Protected), "medium", "media"))
+			fmt.Fprintf(a.Out, "kept %s with protected versions\n", api.Counted(int(r.Protected), "medium", "media"))
 		}
 	})
 }

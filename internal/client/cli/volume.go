@@ -246,7 +246,7 @@ func redundancy(v *atollv1.Volume) string {
 	if code, ok := strings.CutPrefix(v.Redundancy, "ec="); ok {
 		return "erasure-coded " + code + classesText(v) + minimumText(v)
 	}
-	return plural(int(v.Replicas), "replica", "replicas") + classesText(v) + minimumText(v)
+	return api.Counted(int(v.Replicas), "replica", "replicas") + classesText(v) + minimumText(v)
 }
 
 func (a *App) volumeSet() *cobra.Command {

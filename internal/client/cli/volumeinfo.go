@@ -170,7 +170,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	if v.Redundancy == "" || strings.HasPrefix(v.Redundancy, "replicas=") {
 		a.line("replicas", "%d%s", v.Replicas, minimumText(v))
 	} else {
-		a.line("redundancy", "%s, %s of what is not encoded yet%s", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"), minimumText(v))
+		a.line("redundancy", "%s, %s of what is not encoded yet%s", v.Redundancy, api.Counted(int(v.Replicas), "replica", "replicas"), minimumText(v))
 	}
 	if v.SharedRedundancy != "" {
 		a.line("shared data", `only %s, until "atoll flatten"`, v.SharedRedundancy)
@@ -286,7 +286,7 @@ func (a *App) printState(v *atollv1.Volume) {
 		a.line("reclaimable", "%s", a.Size(v.GetReclaimableBytes()))
 	}
 	if v.GetShortSegments() > 0 {
-		a.line("short", "%s missing or not verified yet", plural(int(v.GetShortSegments()), "replica", "replicas"))
+		a.line("short", "%s missing or not verified yet", api.Counted(int(v.GetShortSegments()), "replica", "replicas"))
 	}
 }
 
