@@ -113,9 +113,9 @@ func otherInstant(c Copy, earlier string) error {
 func (c Copy) instant() string { return cmp.Or(c.Meta.Member.ID, c.Meta.Group) }
 
 // checkPartners refuses a chosen copy if another of its medium was taken with a medium that has been
-// restored here. If the store has no such copy, a restored medium of the same series gets a note.
+// restored here, or if such a medium of the same series is of an instant that the store no longer has.
 // In a medium's own cluster, this applies only after its restore has failed.
-func (ch Chooser) checkPartners(p *Plan, chosen []Copy, seriesOf map[string]series) error {
+func (ch Chooser) checkPartners(chosen []Copy, seriesOf map[string]series) error {
 	if ch.NewName != "" || !ch.At.IsZero() {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (ch Chooser) checkPartners(p *Plan, chosen []Copy, seriesOf map[string]seri
 				byInstant[other[0].instant()], other[0].Label(), c.Label(), atoll.ErrInvalid)
 		}
 		if partner := bySeries[seriesOf[c.Medium]]; applies && len(fitting) == 0 && partner != "" && seriesOf[c.Medium].name != "" {
-			p.Notes = append(p.Notes, fmt.Sprintf("%s and the earlier restore of %q are of different instants", c.Label(), partner))
+			return otherInstant(c, partner)
 		}
 	}
 	return nil

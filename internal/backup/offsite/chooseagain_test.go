@@ -51,24 +51,26 @@ func TestRepeatedRestore(t *testing.T) {
 func TestRestoreAfterPartner(t *testing.T) {
 	for _, c := range []struct {
 		name, groups, spec, as, cluster string
-		failed, refused, noted          bool
+		failed                          bool
+		refusal                         string
 	}{
 		{name: "the same group", groups: "1:ab 2:a-", spec: "b"},
-		{name: "a newer group", groups: "1:ab 2:ab", spec: "b", refused: true},
-		{name: "no rule", groups: "1:ab!/ 2:ab!/", spec: "b", refused: true},
-		{name: "the group has expired", groups: "1:-- 2:ab", spec: "b", noted: true},
+		{name: "a newer group", groups: "1:ab 2:ab", spec: "b", refusal: "b@1"},
+		{name: "no rule", groups: "1:ab!/ 2:ab!/", spec: "b", refusal: "b@1"},
+		{name: "the group has expired", groups: "1:-- 2:ab", spec: "b", refusal: "another instant"},
+		{name: "that, and a version", groups: "1:-- 2:ab", spec: "b@2"},
 		{name: "another rule", groups: "1:a 2:b/x", spec: "b"},
 		{name: "a version", groups: "1:ab 2:ab", spec: "b@2"},
 		{name: "a new name", groups: "1:ab 2:ab", spec: "b", as: "new"},
 		{name: "its own cluster", groups: "1:ab 2:ab", spec: "b", cluster: "cluster"},
-		{name: "that, after a failure", groups: "1:ab 2:ab", spec: "b", cluster: "cluster", failed: true, refused: true},
+		{name: "that, after a failure", groups: "1:ab 2:ab", spec: "b", cluster: "cluster", failed: true, refusal: "b@1"},
 	} {
 		ch := Chooser{Listing: storeOf(c.groups), NewName: c.as, Origins: map[string]string{"a": "cluster/a"}}
 		ch.cluster, ch.Earlier = c.cluster, map[string]EarlierRestore{"a": {CopyID: "a-a00000010"}}
 		if c.failed {
 			ch.Earlier["b"] = EarlierRestore{CopyID: "b-b00000010"}
 		}
-		if p, err := planNamed(t, ch, c.spec); strings.Contains(fmt.Sprint(err), "b@1") != c.refused || (len(p.Notes) > 0) != c.noted {
+		if p, err := planNamed(t, ch, c.spec); (err != nil) != (c.refusal != "") || !strings.Contains(fmt.Sprint(err), c.refusal) || len(p.Notes) > 0 {
 			t.Errorf("%s: %q, notes %q, %v", c.name, labels(p.Copies), p.Notes, err)
 		}
 	}

@@ -90,7 +90,7 @@ func (ch Chooser) Together(p *Plan, specs []string) error {
 		}
 	}
 	p.Notes = slices.Concat(p.Notes, ch.tornGroups(chosen), ungrouped(chosen))
-	return ch.checkPartners(p, chosen, all.seriesOf)
+	return ch.checkPartners(chosen, all.seriesOf)
 }
 
 // ungrouped has a note if several scheduled copies are chosen and one was taken alone, as release

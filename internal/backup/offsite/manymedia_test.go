@@ -166,7 +166,7 @@ func changeDuringSnapshot(t *testing.T, changes int, split bool) {
 			}
 		}
 		group := mediaset.CopyGroup("all", len(media), versions)
-		if events := s.splitEvents(); group.ID == "" || (len(events) > 0) != split {
+		if events := s.splitEvents(); (group.ID == "") != split || (len(events) > 0) != split {
 			t.Errorf("group %+v, events %q", group, events)
 		}
 	})

@@ -68,14 +68,16 @@ func (b *Backend) snapshotMany(ctx context.Context, media []catalog.Medium, memo
 			s.replace(i)
 			s.errs[i] = cmp.Or(s.errs[i], err)
 		}
-	} else if len(s.apart) > 0 {
-		for _, i := range s.apart {
+	} else {
+		changed = slices.DeleteFunc(changed, func(i int) bool { return s.versions[i] == nil })
+		for _, i := range changed {
 			s.versions[i].Group = "" // As in a small snapshot, they must not pass for one instant.
 		}
-	} else if len(changed) > 0 {
-		b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: media[changed[0]].Name, Text: fmt.Sprintf(
-			"snapshot %s split: %d of its %d media, such as this one, were in use while it was taken, and show another instant than the others",
-			memo, len(changed), len(media))})
+		if len(changed) > 0 && len(s.apart) == 0 {
+			b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: media[changed[0]].Name, Text: fmt.Sprintf(
+				"snapshot %s split: %d of its %d media, such as this one, were in use while it was taken, and show another instant than the others",
+				memo, len(changed), len(media))})
+		}
 	}
 	b.unmakeMany(ctx, s.replaced)
 	return s.versions, s.errs
