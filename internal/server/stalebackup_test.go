@@ -168,31 +168,33 @@ func testFenceOutlastsOldBackup(t *testing.T) {
 	r, ctx, ok := newRefillable(t), t.Context(), clienttest.Succeeds(t)
 	cfg := r.config(3)
 	s := r.start(cfg)
-	want := map[string][]string{"fenced": nil, "taken": {"new"}, "kept": {"old"}}
-	for name := range want {
+	names := []string{"fenced", "taken", "unlogged"}
+	for _, name := range names {
 		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20}))
 		ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: name, Id: strings.Repeat("1", 32), Host: "old"}))
 	}
+	unlogged := clienttest.MediumID(t, s, "unlogged")
+	eventually(t, "it is closed", func() bool { return clienttest.CloseUnused(t, s, unlogged) })
 	backup := backUp(t, s)
 	ok(s.control.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: "fenced"}))
 	ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("2", 32), Host: "new", Force: true}))
+	rec, err := s.cat.Medium(ctx, unlogged)
+	clienttest.NoError(t, err)
+	export.RemoveAttachments(&rec, atoll.UUID{}) // A volume that cannot be opened is fenced like this.
+	ok(s.cat.UpdateMedium(ctx, rec))
 	mustStop(t, s)
 
 	r.refill(backup)
 	s = r.start(cfg)
 	defer mustStop(t, s)
 	awaitReconciled(t, s)
-	for name := range want {
+	for _, name := range names {
 		rec, err := s.cat.MediumByName(ctx, name)
-		clienttest.NoError(t, err)
-		var hosts []string
-		for _, a := range export.Attachments(rec) {
-			hosts = append(hosts, a.Host)
-		}
-		if !slices.Equal(hosts, want[name]) {
-			t.Errorf("%s is attached on %v, want %v", name, hosts, want[name])
+		if list := export.Attachments(rec); err != nil || len(list) > 0 {
+			t.Errorf("%s is attached on %v: %v", name, list, err)
 		}
 	}
+	ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("3", 32), Host: "new", Exclusive: true}))
 }
 
 // drainFirstNodes moves everything off the nodes 1 to 3, which stay in the cluster.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -66,6 +67,9 @@ func (c *comparer) compare(ctx context.Context) error {
 		return err
 	}
 	if err := c.record(ctx, st, inv, found); err != nil {
+		return err
+	}
+	if err := errors.Join(c.w.cat.KeepEncrypting(ctx), c.w.repeatRotation(ctx), c.fenceDevices(ctx)); err != nil {
 		return err
 	}
 	if err := c.acceptEarlierDisks(ctx, st); err != nil {
@@ -186,6 +190,26 @@ func (c *comparer) postponeTrash(ctx context.Context, restored time.Time) error 
 	trashed, err := c.w.cat.Trashed(ctx, 0, 0)
 	for i := 0; i < len(trashed) && err == nil; i++ {
 		err = c.w.cat.PostponeExpiry(ctx, trashed[i], restored.Add(trashAfterRestore))
+	}
+	return err
+}
+
+// fenceDevices removes all attachments. Any of them may have been fenced since the backup, while its volume's log could not say so.
+func (c *comparer) fenceDevices(ctx context.Context) error {
+	count := 0
+	err := c.w.cat.EachRecord(ctx, func(m catalog.Medium) error {
+		if settings.Attachments.Of(m) == "" || m.State != catalog.MediumLive {
+			return nil
+		}
+		settings.Attachments.Set(&m, "")
+		_, err := c.w.cat.UpdateMedium(ctx, m)
+		if err == nil {
+			count++
+		}
+		return err
+	})
+	if count > 0 {
+		c.w.note(ctx, catalog.Event{Kind: "medium", Level: "warn", Text: fmt.Sprintf("attachments fenced after the restore of the metadata; volumes: %d", count)})
 	}
 	return err
 }

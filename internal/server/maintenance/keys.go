@@ -2,11 +2,17 @@ package maintenance
 
 import (
 	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // stepEncryption turns encryption on as soon as the cluster is ready for it, and finishes a
 // rotation of its key that was interrupted.
 func (w *Worker) stepEncryption(ctx context.Context) error {
+	if err := w.repeatRotation(ctx); err != nil {
+		return err
+	}
 	st, ring := w.cat.State(), w.opts.Keys
 	switch {
 	case ring == nil:
@@ -23,4 +29,14 @@ func (w *Worker) stepEncryption(ctx context.Context) error {
 		return w.cat.WrapWebhook(ctx, ring)
 	}
 	return nil
+}
+
+// repeatRotation replaces a cluster key that restored metadata have brought back.
+func (w *Worker) repeatRotation(ctx context.Context) error {
+	old := w.cat.State().Encryption.Key
+	key, err := w.cat.RepeatRotation(ctx)
+	if key != "" {
+		w.note(ctx, catalog.Event{Kind: "security", Text: fmt.Sprintf("cluster key %s replaces %s, which the restored metadata had", key, old)})
+	}
+	return err
 }

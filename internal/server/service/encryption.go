@@ -120,7 +120,8 @@ func (b *Backend) RotateKey(ctx context.Context, r *atollv1.RotateKeyRequest) (*
 	if err != nil && (slice.Err() == nil || ctx.Err() != nil) {
 		return nil, err
 	}
-	if err == nil && !r.Resume && key == e.Key && len(e.Former) == 0 && changed == 0 {
+	// After a restore, the leader may have come first.
+	if err == nil && !r.Resume && key == e.Key && len(e.Former) == 0 && changed == 0 && !b.cat.State().DeletionPaused() {
 		return nil, api.WithHint(fmt.Errorf("the first key of the %v, %s, is the cluster's key already: %w", b.opts.KeySource, key, atoll.ErrInvalid),
 			"on every server, put the new key on the first line and keep the present one below it")
 	}
