@@ -170,6 +170,18 @@ func consoleFileHistory(b *browser) {
 	b.see("--discard")
 	b.wantFile(name+":/docs/lost.txt", "precious")
 	b.wantFile(name+"@6:/docs/lost.txt", "") // Two items have shared one version, and the last restore has saved none.
+
+	// A refused restore leaves no version behind.
+	b.s.atoll("fs", "rm", name+":/docs/lost.txt")
+	b.putFile(name+":/docs/lost.txt/inner", "in the way")
+	versions := b.s.versionNumbers(name)
+	b.expectRefusals(true)
+	b.clickNear("lost.txt", "Restore…")
+	b.click("Restore")
+	b.seeIn("dialog", "is a directory now")
+	b.click("Cancel")
+	eventually(b.t, "the saved version is deleted", func() bool { return b.s.versionNumbers(name) == versions })
+	b.expectRefusals(false)
 }
 
 // Names are shown as text, and lead to what they name.

@@ -119,12 +119,11 @@ func consoleRoles(b *browser) {
 		}
 	}
 
-	// A writer cannot save a version, and is told so before a restore.
+	// A writer's restore saves a version too.
 	b.open("#files/press@v:/")
 	b.click("Restore…")
-	b.seeIn("dialog", "replaced and lost")
-	b.submit("Discard and restore")
-	b.see("Restored news")
+	b.submit("Restore")
+	b.see("Restored news", "The state before is saved as press@")
 	b.wantFile("press:/news", "old")
 
 	// An open page follows a change of rights.

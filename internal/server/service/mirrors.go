@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -68,7 +69,12 @@ func (b *Backend) refuseInMirror(rec catalog.Medium) error {
 }
 
 // createVersion keeps users from making the hidden versions of mirrors, which only a mirror deletes.
-func (rights) createVersion(_ context.Context, q *atollv1.CreateVersionRequest) error {
+func (r rights) createVersion(ctx context.Context, q *atollv1.CreateVersionRequest) error {
+	if err := r.own(ctx, q.Media...); errors.Is(err, atoll.ErrDenied) && savesBeforeRestore(q) {
+		return r.saveAsGrantee(ctx, q.Media[0], err)
+	} else if err != nil {
+		return err
+	}
 	for key := range q.Properties {
 		if strings.HasPrefix(key, "atoll.mirror-") {
 			return fmt.Errorf("property %.64q is for mirrors: %w", key, atoll.ErrDenied)

@@ -108,7 +108,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceFailWritersProcedure, locks: harmless, destroys: asStated, who: admins},
 		{procedure: rpcs.VolumeServiceLogRecordProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: (*Backend).findMedium},
 
-		{procedure: rpcs.VersionServiceCreateVersionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "media", rule: rule(rights.createVersion)}, // It may involve several primaries (groups.go).
+		{procedure: rpcs.VersionServiceCreateVersionProcedure, locks: harmless, destroys: nothing, who: writers, medium: "media", rule: rule(rights.createVersion)}, // It may involve several primaries (groups.go).
 		{procedure: rpcs.VersionServiceHoldGroupProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.VersionServiceSettleGroupProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.VersionServiceListVersionsProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: find((*Backend).findWithVersions)},

@@ -3,9 +3,8 @@ import { call, request, UserError } from '../../lib/api.js'
 import { askForEach } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
 import { plural } from '../../lib/format.js'
-import { may } from '../../lib/permissions.js'
 import { toast } from '../../lib/toast.js'
-import { fileURL } from './gateway.js'
+import { fileURL, readEntries } from './gateway.js'
 import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
 
 /** @typedef {import('./gateway.js').Entry} Entry */
@@ -114,35 +113,66 @@ async function saveBeforeRestore(medium, version) {
   }
 }
 
+/** After any other error, a restore may still be running. */
+const refusals = ['DENIED', 'EXIST', 'INVALID', 'NO_SPACE', 'CORRUPT', 'BUSY']
+
 /**
- * Saves the current state as a version, if the user may, and copies entries of an older one back to where they were.
+ * Deletes the version that was saved for a refused restore, unless one of its paths has changed.
+ * @param {string} medium
+ * @param {string} saved NAME@NUMBER
+ * @param {string[]} paths
+ */
+async function dropUnneeded(medium, saved, paths) {
+  const number = saved.slice(medium.length + 1)
+  try {
+    for (const path of paths) {
+      const changes = await readEntries(`${fileURL(medium, path)}?diff=${number}`).catch(error => {
+        if (error instanceof UserError && error.code === 'NOT_EXIST') return { entries: [] }
+        throw error
+      })
+      if (changes.entries.length > 0) throw new UserError('The restore has changed files.')
+    }
+    await call('VersionService/DeleteVersion', { name: saved })
+  } catch (error) {
+    if (!(error instanceof UserError)) throw error
+    toast(`The state before the restore is saved as ${saved}.`)
+  }
+}
+
+/**
+ * Saves the current state as a version, and copies entries of an older one back to where they were.
  * @param {Place} place
  * @param {string} version
  * @param {Entry[]} entries
  */
 export async function restoreEntries(place, version, entries) {
   const { medium, path } = place
-  const saves = may(place, 'CreateVersion')
   const source = `${medium}@${version}`
   let saved = ''
+  let unrefused = 0 // These requests may have changed something.
   const restored = await askForEach({
     title: `Restore ${subject(entries)} from ${source}?`,
-    note: saves
-      ? `The current state of ${medium} is saved as a version first. Files of the same name are then replaced, and other files stay.`
-      : `Files of the same name are replaced and lost, because only the owner of ${medium} can save a version first. Other files stay.`,
-    fields: [saves && { name: 'discard', type: 'checkbox', label: 'Discard the replaced files: save no version' }],
-    button: saves ? 'Restore' : 'Discard and restore',
+    note: `The current state of ${medium} is saved as a version first. Files of the same name are then replaced, and other files stay.`,
+    fields: [{ name: 'discard', type: 'checkbox', label: 'Discard the replaced files: save no version' }],
+    button: 'Restore',
     danger: true,
     items: entries,
     label,
     before: async ({ discard }) => {
-      if (saves && !discard && !saved) saved = await saveBeforeRestore(medium, version)
+      if (!discard && !saved) saved = await saveBeforeRestore(medium, version)
     },
-    each: entry => {
+    each: async entry => {
       const file = join(path, entry.path)
-      return request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file) } })
+      unrefused++
+      try {
+        await request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file) } })
+      } catch (error) {
+        if (error instanceof UserError && refusals.includes(error.code)) unrefused--
+        throw error
+      }
     },
   })
+  if (saved && unrefused === 0) await dropUnneeded(medium, saved, entries.map(entry => join(path, entry.path)))
   if (restored.length === 0) return
   toast(`Restored ${subject(restored)} from ${source}.${saved && ` The state before is saved as ${saved}.`}`,
     restored.length === 1 ? fileCommand(['fs', 'restore', saved ? '' : '--discard'], [source, join(path, restored[0].path)]) : undefined)

@@ -61,7 +61,7 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   const since = params.get('since') ?? ''
   const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
   const [{ versions }, record, found] = await Promise.all([
-    listVersions(medium, signal), call('VolumeService/GetVolume', { name: medium }, signal), fetchPermissions([medium], ['CreateVersion'], signal),
+    listVersions(medium, signal), call('VolumeService/GetVolume', { name: medium }, signal), fetchPermissions([medium], [], signal),
   ])
   const [permissions] = found.values()
 
