@@ -126,10 +126,10 @@ func TestMirrorEncryption(t *testing.T) {
 	east.create("secret", "1M")
 	west.refuses("--unencrypted", "mirror", "create", "other", "east", "secret")
 	west.atoll("mirror", "create", "other", "east", "secret", "--unencrypted")
+	addKey(west)
 	for _, s := range []*site{east, west} {
 		sync := []string{"mirror", "sync", "shop"}
 		if s == west {
-			addKey(west)
 			sync = append(sync, "--full")
 		}
 		for _, name := range media {

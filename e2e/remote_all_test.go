@@ -155,6 +155,8 @@ func restoreAllEntries(old, fresh *server, store string) {
 		t.Errorf("users %+v, want %+v", got, want)
 	}
 	bob := fresh.loggedIn("bob", "new-secret")
+	bob.refuses(5, "empty/inner", "mkdir", "empty/inner/new") // The other cluster's bob may be another person.
+	fresh.atoll("chown", "bob", "empty/inner")
 	bob.atoll("mkdir", "empty/inner/new")
 	bob.refuses(5, "empty", "mkdir", "empty/new")
 	bob.refuses(5, "taken", "mkdir", "taken/new")

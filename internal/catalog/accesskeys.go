@@ -26,6 +26,8 @@ import (
 //	bucketId      the medium that is the bucket, whatever its name is by now; release 0.5.0 neither writes nor reads it
 //	mirrors       the IDs of the mirrors that have brought it from another cluster; from level 7 on
 //	standby       none of those has been promoted since, so it is not accepted; from level 7 on
+//	onlyBuckets   the IDs of the only media that a key without bucket reaches; release 0.5.0 neither writes nor reads it
+//	review        ties it to a pause of access; release 0.5.0 neither writes nor reads it
 //	created       times; without expires it lasts until it is revoked
 //	expires
 //	secret        in base64: 40 hexadecimal digits (8 to 128 bytes if imported), or with key these sealed by AES-256-GCM
@@ -68,6 +70,10 @@ type AccessKey struct {
 	// Mirrors has the IDs of the mirrors that have brought the key. It is on Standby until one is promoted.
 	Mirrors []string `json:"mirrors,omitempty"`
 	Standby bool     `json:"standby,omitempty"`
+	// OnlyBuckets, unless empty, confines a key that a promotion has given to a user who may only share its user's name.
+	OnlyBuckets []atoll.MediumID `json:"onlyBuckets,omitempty"`
+	// Review is the AccessPause.Only under which the key was restored.
+	Review string `json:"review,omitempty"`
 	// Stored is the secret. If Key is set, it is sealed with that key, which the cluster's key wraps.
 	Stored []byte        `json:"secret"`
 	Key    crypt.Wrapped `json:"key,omitempty"`

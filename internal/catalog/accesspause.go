@@ -12,29 +12,67 @@ const keyAccessPause = statePrefix + "access-pause"
 // may have ended since, so none is accepted while the record exists. Release 0.5.0 ignores it.
 type AccessPause struct {
 	Taken time.Time `json:"taken"` // The restored records are of this time.
+	// Only, if set, limits the pause to the users and keys whose Review it is. The cluster has others of its own.
+	Only string `json:"only,omitempty"`
 }
 
-// PauseAccess records an AccessPause. Call it before the records are restored.
-func (c *Catalog) PauseAccess(ctx context.Context, taken time.Time) error {
-	_, err := changeRecord(ctx, c, keyAccessPause, nil, func(p *AccessPause, found bool) (bool, error) {
-		p.Taken = taken
-		return !found, nil
+// Total reports whether there is a pause, and it applies to everybody.
+func (p *AccessPause) Total() bool { return p != nil && p.Only == "" }
+
+func (p *AccessPause) covers(review string) bool {
+	return p != nil && (p.Only == "" || p.Only == review)
+}
+
+// decodePause returns nil if there is no record. One that cannot be read pauses everybody.
+func decodePause(kv KeyValue) *AccessPause {
+	if kv.Mod == 0 {
+		return nil
+	}
+	p := new(AccessPause)
+	if decode(kv, p) != nil {
+		return new(AccessPause)
+	}
+	return p
+}
+
+// setPause notes the pause, or nil, under which the user's record was read.
+func (u *User) setPause(p *AccessPause) { u.pause, u.Paused = p, p.covers(u.Review) }
+
+// Paused reports whether the key itself awaited a review when the record of its user was read.
+func (k *AccessKey) Paused(u User) bool { return u.pause.covers(k.Review) }
+
+// PauseAccess records an AccessPause, or widens the present one. Call it before the records are restored, and give them
+// the Review that it returns. Unless total is set, no others are paused.
+func (c *Catalog) PauseAccess(ctx context.Context, taken time.Time, total bool) (review string, _ error) {
+	p, err := changeRecord(ctx, c, keyAccessPause, nil, func(p *AccessPause, found bool) (bool, error) {
+		if found && (p.Total() || !total) {
+			return false, nil
+		}
+		if *p = (AccessPause{Taken: taken}); !total {
+			p.Only = c.mark()
+		}
+		return true, nil
 	})
 	if err != nil {
-		return fmt.Errorf("pause access: %w", err)
+		return "", fmt.Errorf("pause access: %w", err)
 	}
-	return nil
+	return p.Only, nil
 }
 
-// AccessPaused reports whether there is an AccessPause. Unlike State, it is never older than a record that was read before.
+// AccessPaused reports whether there is a total AccessPause. Unlike State, it is never older than a record that was read before.
 func (c *Catalog) AccessPaused(ctx context.Context) (bool, error) {
+	p, err := c.readPause(ctx)
+	return p.Total(), err
+}
+
+func (c *Catalog) readPause(ctx context.Context) (*AccessPause, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, keyAccessPause)
 	if err != nil {
-		return false, fmt.Errorf("find out whether access is paused: %w", err)
+		return nil, fmt.Errorf("find out whether access is paused: %w", err)
 	}
-	return got[0].Mod != 0, nil
+	return decodePause(got[0]), nil
 }
 
 // ResumeAccess removes the AccessPause, if there is one.

@@ -97,7 +97,7 @@ func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts
 				continue
 			}
 			if f.User != nil {
-				f.User.Paused = got[len(keys)].Mod != 0
+				f.User.setPause(decodePause(got[len(keys)]))
 			}
 			records[wanted[key]] = f
 		}

@@ -81,13 +81,13 @@ func (c *Catalog) ImportKeys(ctx context.Context, ring *crypt.Keyring) (*KeyImpo
 // Has reports whether the cluster has a key with an ID, other than on standby.
 func (in *KeyImport) Has(id string) bool { return in.have[id].ID != "" && !in.have[id].Standby }
 
-// Add gives a key to its user u, unless the cluster has it.
-func (in *KeyImport) Add(ctx context.Context, carried CarriedKey, u User) error {
+// Add gives a key to its user u, unless the cluster has it. review comes from PauseAccess.
+func (in *KeyImport) Add(ctx context.Context, carried CarriedKey, u User, review string) error {
 	if in.Has(carried.ID) {
 		return nil
 	}
 	k, standby := carried.record(), in.have[carried.ID]
-	k.UserCreated, k.Rev, k.Mirrors = u.Created, standby.Rev, standby.Mirrors
+	k.UserCreated, k.Rev, k.Mirrors, k.Review = u.Created, standby.Rev, standby.Mirrors, review
 	return in.put(ctx, carried, k)
 }
 

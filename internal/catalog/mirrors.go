@@ -65,6 +65,11 @@ type Mirror struct {
 
 	// Owners has the users who own the mirror's buckets in the other cluster. A promotion creates the missing ones.
 	Owners []MirrorOwner `json:"owners,omitempty"`
+	// RevokedKeys has the fingerprints of the last keys for its buckets that were revoked here. Release 0.5.0 drops it.
+	RevokedKeys []string `json:"revokedKeys,omitempty"`
+	// Unencrypted says whether this cluster may store as plaintext what the other encrypts. While it is nil, the next
+	// snapshot decides: what was so already may go on.
+	Unencrypted *bool `json:"unencrypted,omitempty"`
 
 	// Copied is the time of the newest snapshot that both clusters have had; Bytes were received for it.
 	Copied time.Time `json:"copied,omitzero"`

@@ -35,11 +35,11 @@ var namingFields = map[string]string{
 
 // otherTextFields are the stored fields of text that name none of those.
 var otherTextFields = map[string]string{
-	"AccessKey": "ID Prefix Mirrors", "Alert": "ID", "Authority": "Hash Cert", "Backup": "CA CAKey", "BackupKey": "Key",
+	"AccessKey": "ID Prefix Mirrors Review", "AccessPause": "Only", "Alert": "ID", "Authority": "Hash Cert", "Backup": "CA CAKey", "BackupKey": "Key",
 	"CarriedKey": "ID Secret Prefix", "Certificate": "Server Host By Knows TokenHash Release", "Classes": "Class ColdClass",
 	"Cluster": "Name", "CopyGroup": "Series ID", "Copyset": "Class", "Defect": "Detail", "envelope": "W",
 	"Event": "Kind Level Text Server Version Address Topic", "formerUser": "Salt", "GoodCopy": "ID", "Healing": "Err", "Lack": "Err",
-	"Machine": "Name Boot", "Medium": "RestoredFrom RestoredCopy", "Mirror": "Name ID Peer Command GivenUp Kept Error Hint",
+	"Machine": "Name Boot", "Medium": "RestoredFrom RestoredCopy", "Mirror": "Name ID Peer Command GivenUp Kept Error Hint RevokedKeys",
 	"MirrorSnapshot": "ID", "Node": "Member Addr Host Rack Path Label Detected", "PendingSnapshot": "ID Base", "Problem": "Code Text Fix",
 	"Process":    "Host Roles API NBD Wire Member Version Unreachable ClientAPI",
 	"Provider":   "Issuer ClientID CA Label ConsoleURLs Scopes NameClaim GroupsClaim Admins Users Viewers",
@@ -47,7 +47,7 @@ var otherTextFields = map[string]string{
 	"RemoteJob":  "ID Remote Rule CopyID Source Parent Origin Position Notes Error ErrorKind Hint",
 	"RemoteCopy": "Keep Rule Error", "RemoteRule": "Name Remote Keep", "RemoteScrub": "Error", "RestoreLoss": "Files", "RuleLocks": "Error",
 	"RuleOptions": "At TimeZone", "RuleState": "Error", "Schedule": "Spec Last", "Sentinel": "Addr", "SignOn": "Issuer Subject Suspended",
-	"SignOnCheck": "RefreshToken ClientID Failure UserInfoClaim", "Stall": "Err", "Trash": "Source ExcludedBy", "User": "Hash Salt",
+	"SignOnCheck": "RefreshToken ClientID Failure UserInfoClaim", "Stall": "Err", "Trash": "Source ExcludedBy", "User": "Hash Salt Review FromCluster",
 	"MirrorOwner": "Account", "VolumeGateway": "Wire", "Webhook": "URL",
 }
 

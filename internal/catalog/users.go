@@ -32,8 +32,13 @@ type User struct {
 	Grants []Grant `json:"grants,omitempty"`
 	// SignOn is set for a user who signs in at the identity provider, which then decides Admin and Viewer.
 	SignOn *SignOn `json:"signOn,omitempty"`
-	// Paused says that there was an AccessPause when the record was read.
+	// Paused says that an AccessPause applied to the user when the record was read.
 	Paused bool `json:"-"`
+	pause  *AccessPause
+	// Review is the AccessPause.Only under which the user was restored.
+	Review string `json:"review,omitempty"`
+	// FromCluster is the ID of the cluster for whose user of this name a mirror's promotion has created this one.
+	FromCluster string `json:"fromCluster,omitempty"`
 	// Salt is set if another user has had the name, and goes into whatever is derived from the name.
 	Salt string `json:"salt,omitempty"`
 }
@@ -149,10 +154,12 @@ func (c *Catalog) User(ctx context.Context, name string) (User, error) {
 	case err != nil:
 	case got[0].Mod != 0:
 		u, err := decodeUser(got[0])
-		u.Paused = got[1].Mod != 0
+		u.setPause(decodePause(got[1]))
 		return u, err
 	case name == Root:
-		return User{Name: Root, Admin: true, Created: c.State().Cluster.Created, Paused: got[1].Mod != 0}, nil
+		u := User{Name: Root, Admin: true, Created: c.State().Cluster.Created}
+		u.setPause(decodePause(got[1]))
+		return u, nil
 	default:
 		err = atoll.ErrNotExist
 	}
@@ -189,12 +196,12 @@ func (c *Catalog) Users(ctx context.Context) ([]User, error) {
 	if !seen {
 		out = append(out, User{Name: Root, Admin: true, Created: c.State().Cluster.Created})
 	}
-	paused, err := c.AccessPaused(ctx)
+	pause, err := c.readPause(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list users: %w", err)
 	}
 	for i := range out {
-		out[i].Paused = paused
+		out[i].setPause(pause)
 	}
 	return out, nil
 }

@@ -19196,11 +19196,12 @@ func (x *ExchangeMirrorRequest) GetWantBuckets() bool {
 type ExchangeMirrorResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
-	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`       // the newest snapshot that both have; empty for none
-	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"`   // of the answering cluster; empty for none
-	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`       // of newest
-	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`    // newest was made for this call
-	Buckets       string                 `protobuf:"bytes,6,opt,name=buckets,proto3" json:"buckets,omitempty"` // if wanted, and newest is not base: the buckets' rules, owners and access keys, as JSON
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`                  // the newest snapshot that both have; empty for none
+	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"`              // of the answering cluster; empty for none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`                  // of newest
+	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`               // newest was made for this call
+	Buckets       string                 `protobuf:"bytes,6,opt,name=buckets,proto3" json:"buckets,omitempty"`            // if wanted, and newest is not base: the buckets' rules, owners and access keys, as JSON
+	Encrypted     *bool                  `protobuf:"varint,7,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"` // whether the answering cluster encrypts any of the media at rest; release 0.5.0 does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -19275,6 +19276,13 @@ func (x *ExchangeMirrorResponse) GetBuckets() string {
 		return x.Buckets
 	}
 	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetEncrypted() bool {
+	if x != nil && x.Encrypted != nil {
+		return *x.Encrypted
+	}
+	return false
 }
 
 type ReportMirrorRequest struct {
@@ -22878,14 +22886,17 @@ const file_atoll_proto_rawDesc = "" +
 	"\aadvance\x18\x04 \x01(\bR\aadvance\x125\n" +
 	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x18\n" +
 	"\arestart\x18\x06 \x01(\bR\arestart\x12!\n" +
-	"\fwant_buckets\x18\a \x01(\bR\vwantBuckets\"\xb8\x01\n" +
+	"\fwant_buckets\x18\a \x01(\bR\vwantBuckets\"\xe9\x01\n" +
 	"\x16ExchangeMirrorResponse\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x18\n" +
-	"\abuckets\x18\x06 \x01(\tR\abuckets\"o\n" +
+	"\abuckets\x18\x06 \x01(\tR\abuckets\x12!\n" +
+	"\tencrypted\x18\a \x01(\bH\x00R\tencrypted\x88\x01\x01B\f\n" +
+	"\n" +
+	"_encrypted\"o\n" +
 	"\x13ReportMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
@@ -24110,6 +24121,7 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[231].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[239].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[263].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[285].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

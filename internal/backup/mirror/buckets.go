@@ -30,6 +30,7 @@ type bucketOffer struct {
 	Format  int                  `json:"format"`
 	Buckets []offeredBucket      `json:"buckets,omitempty"`
 	Keys    []catalog.CarriedKey `json:"keys,omitempty"`
+	Revoked []string             `json:"revoked,omitempty"`
 }
 
 type offeredBucket struct {
@@ -43,7 +44,7 @@ type offeredBucket struct {
 
 // offerBuckets returns the JSON of a bucketOffer, or "" if the mirror has no buckets.
 func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, error) {
-	offer := bucketOffer{Format: bucketsFormat}
+	offer := bucketOffer{Format: bucketsFormat, Revoked: m.RevokedKeys}
 	for i := range m.Media {
 		rec, err := g.member(ctx, m, i)
 		if err != nil {
@@ -66,7 +67,7 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 		return "", nil
 	}
 	var err error
-	if offer.Keys, err = g.keysFor(ctx, offer.Buckets); err != nil {
+	if offer.Keys, err = g.keysFor(ctx, m, offer.Buckets); err != nil {
 		return "", err
 	}
 	text, err := json.Marshal(offer)
@@ -99,7 +100,7 @@ func bucketOf(buckets []offeredBucket, user, limit, limitOwner string) (offeredB
 // keysFor returns the keys of buckets. An administrator's key for one bucket becomes a key of its
 // owner, with the same reach, because the follower makes nobody an administrator. That of an administrator of single
 // sign-on is left out, because it would no longer end with the person's account.
-func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
+func (g *Manager) keysFor(ctx context.Context, m catalog.Mirror, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
 	keys, err := g.cat.AccessKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -107,7 +108,10 @@ func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried
 	users := map[string]catalog.User{}
 	for _, k := range keys {
 		b, found := bucketOf(buckets, k.User, k.Bucket, k.BucketOwner)
-		if !found {
+		beyondLimit := func(b offeredBucket) bool {
+			return (b.Owner.Name == k.User || k.User == catalog.Root) && !slices.Contains(k.OnlyBuckets, m.Media[b.Index])
+		}
+		if !found || len(k.OnlyBuckets) > 0 && slices.ContainsFunc(buckets, beyondLimit) { // The limit does not travel.
 			continue
 		}
 		u, known := users[k.User]
@@ -117,7 +121,7 @@ func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried
 			}
 			users[k.User] = u
 		}
-		if !k.Usable(u) || u.Suspended() || u.Name != b.Owner.Name && (!u.Admin || u.SignOn != nil) {
+		if !k.Usable(u) || k.Review != "" && k.Paused(u) || u.Suspended() || u.Name != b.Owner.Name && (!u.Admin || u.SignOn != nil) {
 			continue
 		}
 		c, err := k.Carried(g.media.MediumOptions().Keys)
@@ -185,10 +189,36 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 	if err != nil {
 		return err
 	}
+	if err := g.followRevocations(ctx, m, offer.Revoked); err != nil {
+		return err
+	}
 	return g.followKeys(ctx, m, slices.DeleteFunc(offer.Keys, func(k catalog.CarriedKey) bool {
 		b, found := bucketOf(sameName, k.User, k.Bucket, k.BucketOwner)
-		return !found || k.User != b.Owner.Name
+		return !found || k.User != b.Owner.Name || slices.Contains(m.RevokedKeys, k.Fingerprint())
 	}))
+}
+
+// followRevocations revokes the keys that the other cluster has revoked, also those that were created here.
+func (g *Manager) followRevocations(ctx context.Context, m catalog.Mirror, revoked []string) error {
+	if len(revoked) == 0 {
+		return nil
+	}
+	keys, err := g.cat.AccessKeys(ctx)
+	if err != nil {
+		return err
+	}
+	listed := map[string]bool{}
+	for _, fingerprint := range revoked {
+		listed[fingerprint] = true
+	}
+	keys = slices.DeleteFunc(keys, func(k catalog.AccessKey) bool { return k.Standby || !listed[k.Fingerprint()] })
+	if err := g.cat.RevokeAccessKeys(ctx, keys...); err != nil {
+		return err
+	}
+	for _, k := range keys {
+		g.note(ctx, catalog.Event{Text: "revoke access key of user " + k.User + ", as mirror " + m.Name + " says", Object: k.ID})
+	}
+	return nil
 }
 
 // followBucket changes a medium's record if it differs from b.
@@ -276,7 +306,7 @@ func (g *Manager) followKeys(ctx context.Context, m catalog.Mirror, offered []ca
 func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 	users := map[string]catalog.User{}
 	for _, o := range m.Owners {
-		u, err := g.ensureOwner(ctx, o)
+		u, err := g.ensureOwner(ctx, m, o)
 		if err == nil {
 			users[o.Name] = u
 		}
@@ -286,12 +316,19 @@ func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 	}
 	return g.eachKey(ctx, m, func(k catalog.AccessKey) error {
 		u, exists := users[k.User]
-		if !k.Standby || !exists {
+		if !exists || !k.Standby && (len(k.OnlyBuckets) == 0 || !k.BelongsTo(u)) {
 			return nil
 		}
-		err := g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+		err := g.confine(ctx, m, &k, u)
 		if err == nil {
-			g.note(ctx, catalog.Event{Text: "activate access key of user " + u.Name + " from mirror " + m.Name, Object: k.ID})
+			err = g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+		}
+		if err == nil && k.Standby {
+			text := "activate access key of user " + u.Name + " from mirror " + m.Name
+			if len(k.OnlyBuckets) > 0 {
+				text += ", only for its buckets"
+			}
+			g.note(ctx, catalog.Event{Text: text, Object: k.ID})
 		}
 		return err
 	})

@@ -54,6 +54,7 @@ func (g *Manager) CreateMirror(ctx context.Context, r *atollv1.CreateMirrorReque
 		return nil, err
 	}
 	m.ID, m.Peer = shared.Id, p.remote.Identity
+	m.Unencrypted = new(r.Unencrypted)
 	if !r.Unencrypted {
 		err = g.refusePlaintext(r, shared.Media)
 	}

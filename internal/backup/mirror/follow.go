@@ -231,6 +231,9 @@ func worthReceiving(m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) boo
 
 // accept receives an offered snapshot and publishes it.
 func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) error {
+	if err := g.keepEncrypted(ctx, m, offer); err != nil {
+		return err
+	}
 	diverged, err := g.diverged(ctx, m, offer.Base)
 	if err != nil {
 		return err
@@ -291,6 +294,23 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 		return nil
 	})
 	return err
+}
+
+// keepEncrypted refuses a snapshot that this cluster would store as plaintext, if the other has begun to encrypt the media.
+func (g *Manager) keepEncrypted(ctx context.Context, m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) error {
+	switch {
+	case offer.Encrypted == nil, g.media.MediumOptions().Encrypts():
+	case m.Unencrypted == nil:
+		_, err := g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+			now.Unencrypted = cmp.Or(now.Unencrypted, offer.Encrypted)
+			return nil
+		})
+		return err
+	case *offer.Encrypted && !*m.Unencrypted:
+		return api.WithHint(fmt.Errorf("the other cluster now encrypts media of mirror %q, and this one has no key: %w", m.Name, atoll.ErrInvalid),
+			"start this cluster's servers with --key-file and encrypt the media, or create the mirror again with --unencrypted")
+	}
+	return nil
 }
 
 // diverged reports whether a follower's current snapshot differs from base, which the other cluster has too.

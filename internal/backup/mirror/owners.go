@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -35,8 +36,8 @@ func (g *Manager) checkOwner(ctx context.Context, medium, owner, account string)
 
 // ensureOwner returns the user who gets an owner's keys at a promotion, and creates a missing one. The keys of a user of
 // single sign-on go only to the same account, so that they work only while the provider confirms the person.
-func (g *Manager) ensureOwner(ctx context.Context, o catalog.MirrorOwner) (catalog.User, error) {
-	u := catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory}
+func (g *Manager) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.MirrorOwner) (catalog.User, error) {
+	u := catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory, FromCluster: m.Peer}
 	if o.Account != "" {
 		var err error
 		if u.SignOn, err = catalog.ParseAccount(o.Account); err != nil {
@@ -49,4 +50,28 @@ func (g *Manager) ensureOwner(ctx context.Context, o catalog.MirrorOwner) (catal
 		err = fmt.Errorf("user %q is not the account of single sign-on that has this name in the other cluster: %w", o.Name, atoll.ErrDenied)
 	}
 	return u, err
+}
+
+// confine limits a key without a bucket to what it had of a mirror's media, besides those of earlier promotions. Only a
+// user who stands for the other cluster's keeps such a key unlimited: any other may have data that were never its own.
+func (g *Manager) confine(ctx context.Context, m catalog.Mirror, k *catalog.AccessKey, u catalog.User) error {
+	samePerson := u.FromCluster == m.Peer || u.SignOn != nil && slices.ContainsFunc(m.Owners, func(o catalog.MirrorOwner) bool { return o.Account == u.Account() })
+	if k.Bucket != "" || k.Standby && samePerson {
+		return nil
+	}
+	media, err := g.cat.MediaOf(ctx, m.Media)
+	if err != nil {
+		return err
+	}
+	for _, id := range m.Media {
+		rec := media[id]
+		reached := rec.Kind == catalog.KindFS && (u.Name == catalog.Root || rec.Owner == u.Name)
+		if reached && !slices.Contains(k.OnlyBuckets, id) {
+			k.OnlyBuckets = append(k.OnlyBuckets, id)
+		}
+	}
+	if len(k.OnlyBuckets) == 0 {
+		return fmt.Errorf("access key %s: user %q owns no bucket of the mirror: %w", k.ID, u.Name, atoll.ErrDenied)
+	}
+	return nil
 }

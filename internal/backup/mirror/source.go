@@ -49,6 +49,7 @@ import (
 //	         the mirror, its name, whether it is one now, {name, strict, directory} of its owner, and the
 //	         text of its policy, tags, and rules for CORS and expiry
 //	keys     the access keys that reach them, as in the description of a cluster in a store
+//	revoked  catalog.Mirror.RevokedKeys; release 0.5.0 neither writes nor reads it
 //
 // A snapshot with the property atoll.mirror-media, which has the IDs of the media, offers their versions too. The
 // follower reads them with ListVersions, and names one in GetMirrorPages as "@NUMBER", in the place of a
@@ -128,6 +129,11 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 		return nil, err
 	}
 	out.Role, out.Newest, out.Time = string(m.Role), m.Current().ID, timestamppb.New(m.Current().Time)
+	media, err := g.cat.MediaOf(ctx, m.Media)
+	if err != nil {
+		return nil, err
+	}
+	out.Encrypted = new(slices.ContainsFunc(m.Media, func(id atoll.MediumID) bool { return media[id].Encrypted() }))
 	if r.WantBuckets && out.Newest != out.Base {
 		if out.Buckets, err = g.offerBuckets(ctx, m); err != nil { // The data must flow nevertheless.
 			g.log.Warn("rules and access keys of a mirror's buckets not sent; retrying with the next snapshot", "mirror", m.Name, "err", err)

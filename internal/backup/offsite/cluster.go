@@ -82,7 +82,7 @@ func (l *LeftOut) Notes() (notes []string) {
 			notes = append(notes, fmt.Sprintf("not restored: %s (%d); %s", what, count, remedy))
 		}
 	}
-	add(l.AccessKeys, "access keys", "only an encrypted store keeps them, so give the S3 clients new ones")
+	add(l.AccessKeys, "access keys", "only an encrypted store keeps them, and none that is limited to a mirror; give the S3 clients new ones")
 	add(l.UserCertificates, "certificates of users", "this cluster has its own CA, so issue new ones")
 	add(l.Grants, "grants", `see "atoll grant"`)
 	add(l.Remotes, "other remotes", `see "atoll remote add"`)

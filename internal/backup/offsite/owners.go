@@ -10,10 +10,11 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// Is reports whether a saved user may be taken for the user of its name here. An administrator has approved a local
-// user's name. A user of single sign-on may have chosen it, and so must be the same person.
+// Is reports whether a saved user is the user of its name here: root, one that was restored from it, or the same account
+// of single sign-on.
 func (saved User) Is(here catalog.User) bool {
-	return here.SignOn == nil || here.Created.Equal(saved.Created) || here.Account() == catalog.AccountOf(saved.Issuer, saved.Subject)
+	sameAccount := here.SignOn != nil && here.Account() == catalog.AccountOf(saved.Issuer, saved.Subject)
+	return here.Name == catalog.Root || here.Created.Equal(saved.Created) || sameAccount
 }
 
 // Owners keeps the media of one restore from users who only share their owners' names.
@@ -52,8 +53,8 @@ func (o *Owners) Vet(ctx context.Context, c Copy, renamed bool) (_ Copy, notes [
 	return c, slices.Compact(notes), nil
 }
 
-// isOther reports whether a name in a copy belongs to a user who is newer than this cluster's copy, or to a user of
-// single sign-on whom nothing shows to be meant.
+// isOther reports whether a name in a copy belongs to a user who is newer than this cluster's copy, or to a user whom
+// nothing shows to be the other cluster's.
 // past says that the name may have had another holder since the copy.
 func (o *Owners) isOther(ctx context.Context, c Copy, name string, past bool) (bool, error) {
 	here, err := o.cat.User(ctx, name)
@@ -66,9 +67,6 @@ func (o *Owners) isOther(ctx context.Context, c Copy, name string, past bool) (b
 	id := clusterOf(c.Medium)
 	if id == o.cat.State().Cluster.ID.String() {
 		return past && c.Time.Before(here.Created), nil
-	}
-	if here.SignOn == nil {
-		return false, nil
 	}
 	if _, read := o.users[id]; !read {
 		switch description, err := o.store.readCluster(ctx, id); {

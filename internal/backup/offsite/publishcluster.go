@@ -71,7 +71,7 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 	if c.LeftOut, err = countLeftOut(ctx, cat); err != nil {
 		return nil, err
 	}
-	if c.AccessKeys, c.SignOnKeys, err = usableKeys(ctx, cat, keys, users); err != nil {
+	if err := c.addKeys(ctx, cat, keys, users); err != nil {
 		return nil, err
 	}
 	for _, u := range users {
@@ -91,18 +91,18 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyr
 		c.Directories = append(c.Directories, Directory{Path: d.Path, Owner: d.Owner})
 	}
 	if store.KeyFile == "" {
-		c.LeftOut.AccessKeys = len(c.AccessKeys) + len(c.SignOnKeys)
+		c.LeftOut.AccessKeys += len(c.AccessKeys) + len(c.SignOnKeys)
 		c.dropLogins()
 	}
 	return c, nil
 }
 
-// usableKeys returns the access keys of local users and of users of single sign-on, even suspended ones.
+// addKeys adds the usable access keys of local users and of users of single sign-on, even suspended ones.
 // If this server cannot decrypt one, it fails, so that the stored description keeps the key.
-func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, users []catalog.User) (local, signOn []catalog.CarriedKey, err error) {
+func (c *Cluster) addKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, users []catalog.User) error {
 	keys, err := cat.AccessKeys(ctx)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	byName := map[string]catalog.User{}
 	for _, u := range users {
@@ -113,16 +113,18 @@ func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, 
 			continue
 		}
 		carried, err := k.Carried(ring)
-		if err != nil {
-			return nil, nil, err
-		}
-		if byName[k.User].SignOn != nil {
-			signOn = append(signOn, carried)
-		} else {
-			local = append(local, carried)
+		switch {
+		case err != nil:
+			return err
+		case len(k.OnlyBuckets) > 0: // A restore would lose the limit.
+			c.LeftOut.AccessKeys++
+		case byName[k.User].SignOn != nil:
+			c.SignOnKeys = append(c.SignOnKeys, carried)
+		default:
+			c.AccessKeys = append(c.AccessKeys, carried)
 		}
 	}
-	return local, signOn, nil
+	return nil
 }
 
 // countLeftOut counts what no store keeps, and an operator has to set up again.

@@ -70,7 +70,7 @@ func (s *Membership) acceptsToken(hash string) bool {
 	trusted := []string{self.CAHash(), st.Authorities.Signing.Hash, st.Authorities.Former.Hash}
 	for _, c := range st.Certificates {
 		if hash != "" && c.Server != self.ID() && subtle.ConstantTimeCompare([]byte(c.TokenHash), []byte(hash)) == 1 {
-			ended := st.Retired(c) || st.AccessPause != nil && !st.RolesOf(c.Server).Running
+			ended := st.Retired(c) || st.AccessPause.Total() && !st.RolesOf(c.Server).Running
 			return !ended && c.Valid() && time.Now().Before(c.Expires) && c.By != "" && slices.Contains(trusted, c.By)
 		}
 	}

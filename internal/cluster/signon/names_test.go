@@ -108,7 +108,7 @@ func TestRestoreGivesSignOnKeysToNoLocalUser(t *testing.T) {
 				u.SignOn.Suspended = "the person has left"
 				ok(cat.UpdateUser(ctx, u))
 			}
-			if name != "carol" {
+			if name == "alice" || name == "bob" {
 				ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name, Password: "word"}))
 			}
 		}

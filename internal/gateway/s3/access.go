@@ -1,6 +1,9 @@
 package s3
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // authorize refuses an operation that neither the key nor the bucket's policy allows.
 func (q *request) authorize() error {
@@ -42,6 +45,8 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 		return accessDenied("A grant covers the objects, and not the bucket itself.")
 	case writes && !q.mayUse(b, true):
 		return accessDenied("The bucket's owner has granted only read access.")
+	case !k.covers(b) && len(k.OnlyBuckets) > 0:
+		return errOnlyMirrored
 	case !k.covers(b) && k.Bucket == b.address() && k.BucketOwner == b.Owner:
 		return accessDenied("The access key was made for an earlier bucket of this name.")
 	case !k.covers(b):
@@ -74,6 +79,9 @@ func (k *Key) limitedToObjects(writes bool) bool { return k.Bucket != "" && (wri
 
 // covers reports whether a bucket is within the key's limit.
 func (k *Key) covers(b Bucket) bool {
+	if len(k.OnlyBuckets) > 0 {
+		return slices.Contains(k.OnlyBuckets, b.ID)
+	}
 	return k.Bucket == "" || k.Bucket == b.address() && k.BucketOwner == b.Owner && (k.BucketID == 0 || k.BucketID == b.ID)
 }
 

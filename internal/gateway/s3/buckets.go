@@ -25,6 +25,8 @@ var ErrHasVersions = refuse(409, "BucketNotEmpty", `The bucket has versions, whi
 // ErrNameOfDatabases is what Backend.Create returns for a name that the user's numbered databases have.
 var ErrNameOfDatabases = refuse(409, "BucketAlreadyExists", "The directory for the user's numbered Redis databases has this name. Choose another name than the user's.")
 
+var errOnlyMirrored = accessDenied("The access key has come from another cluster, and is limited to the buckets of its mirrors.")
+
 // Rules are what S3 clients have set for a bucket. label.go describes their stored form.
 type Rules struct {
 	Policy    string          `json:"policy,omitempty"`
@@ -108,6 +110,9 @@ func (q *request) createBucket() error {
 	b, err := q.findBucket(q.bucketName)
 	isNew := false
 	if err == errNoSuchBucket || err == nil && b.Version != "" {
+		if len(q.key.OnlyBuckets) > 0 {
+			return errOnlyMirrored
+		}
 		if err := api.CheckBucketName(q.bucketName); err != nil {
 			return refuse(400, "InvalidBucketName", "%v", err)
 		}

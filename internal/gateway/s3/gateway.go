@@ -37,6 +37,8 @@ type Key struct {
 	BucketOwner string
 	// BucketID, unless 0, is the only bucket that the key reaches under that name.
 	BucketID atoll.MediumID
+	// OnlyBuckets, unless empty, has the only buckets that the key reaches. It then creates none.
+	OnlyBuckets []atoll.MediumID
 	// Granted, unless nil, reports whether the user may read or write a bucket's objects, as its owner or by a grant.
 	Granted func(b Bucket, write bool) bool
 }

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -120,11 +120,29 @@ func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysR
 	}
 	out := &atollv1.ListAccessKeysResponse{}
 	for _, k := range keys {
-		if !k.Standby {
-			out.Keys = append(out.Keys, accessKeyMessage(k))
+		if k.Standby {
+			continue
 		}
+		if len(k.OnlyBuckets) > 0 {
+			if k.Bucket, k.BucketDeleted, err = b.nameBuckets(ctx, k.OnlyBuckets); err != nil {
+				return nil, err
+			}
+		}
+		out.Keys = append(out.Keys, accessKeyMessage(k))
 	}
 	return out, nil
+}
+
+// nameBuckets joins the names of those media that are live, and reports whether none is.
+func (b *Backend) nameBuckets(ctx context.Context, ids []atoll.MediumID) (_ string, deleted bool, _ error) {
+	media, err := b.cat.MediaOf(ctx, ids)
+	var names []string
+	for _, id := range ids {
+		if media[id].State == catalog.MediumLive {
+			names = append(names, media[id].Name)
+		}
+	}
+	return cmp.Or(strings.Join(names, ","), "-"), len(names) == 0, err
 }
 
 // RevokeAccessKey implements api.S3.
@@ -135,7 +153,7 @@ func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKe
 	}
 	if err == nil {
 		api.NoteKind(ctx, k.ID, "access key")
-		err = b.cat.RemoveAccessKey(ctx, k.ID)
+		err = b.cat.RevokeAccessKeys(ctx, k)
 	}
 	if err != nil {
 		return nil, err
@@ -151,16 +169,14 @@ func outlastS3Caches(ctx context.Context) { _ = retry.Sleep(ctx, atoll.S3RevokeW
 // revokeAccessKeysOf revokes the keys of a user who is about to be removed, and those for that user's buckets.
 func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 	keys, err := b.cat.AccessKeys(ctx)
-	wait := time.Duration(0)
-	for i := 0; i < len(keys) && err == nil; i++ {
-		if keys[i].User == user || keys[i].BucketOwner == user {
-			wait, err = atoll.S3RevokeWait, b.cat.RemoveAccessKey(ctx, keys[i].ID)
-		}
-	}
-	if err != nil {
+	keys = slices.DeleteFunc(keys, func(k catalog.AccessKey) bool { return k.User != user && k.BucketOwner != user })
+	if err != nil || len(keys) == 0 {
 		return err
 	}
-	return retry.Sleep(ctx, wait)
+	if err := b.cat.RevokeAccessKeys(ctx, keys...); err != nil {
+		return err
+	}
+	return retry.Sleep(ctx, atoll.S3RevokeWait)
 }
 
 func (r rights) createAccessKey(_ context.Context, q *atollv1.CreateAccessKeyRequest) error {

@@ -100,6 +100,10 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		sameUser := u.Name != catalog.Root && u.Created.Equal(saved[u.Name].Created)
 		// A local user is never suspended, so its keys would outlast the person's account at the provider.
 		otherAccount := i >= len(c.AccessKeys) && u.Account() != catalog.AccountOf(saved[u.Name].Issuer, saved[u.Name].Subject)
+		othersBucket := false
+		if err == nil && k.BucketOwner != "" && k.BucketOwner != k.User {
+			othersBucket, err = r.isOtherPerson(ctx, c, k.BucketOwner)
+		}
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -107,10 +111,12 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
 		case otherAccount || !saved[u.Name].Is(u):
 			err = fmt.Errorf("access key %.20q: its user %q is another person here: %w", k.ID, u.Name, atoll.ErrDenied)
+		case othersBucket:
+			err = fmt.Errorf("access key %.20q: its bucket's owner %q is another person here: %w", k.ID, k.BucketOwner, atoll.ErrDenied)
 		case !trusted && !sameUser:
 			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
 		default:
-			err = keys.Add(ctx, k, u)
+			err = keys.Add(ctx, k, u, r.review)
 		}
 		r.leaveOut(err)
 		if err == nil {

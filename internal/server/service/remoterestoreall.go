@@ -30,6 +30,7 @@ type clusterRestore struct {
 	out    *atollv1.RemoteTasks
 	// users has the names of the description's users, and media those of the live media to be restored.
 	users, media map[string]bool
+	review       string // review ties the restored users and keys to a pause of access.
 }
 
 // restoreCluster restores what the cluster of a plan's copies had besides media, and reports in out.
@@ -73,10 +74,10 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 	}
 }
 
-// isOtherPerson reports whether a name belongs to a user of single sign-on who is not the description's user.
+// isOtherPerson reports whether a name belongs to a user who is not the description's user.
 func (r *clusterRestore) isOtherPerson(ctx context.Context, c *offsite.Cluster, name string) (bool, error) {
 	here, err := r.b.cat.User(ctx, name)
-	if err != nil || here.SignOn == nil {
+	if err != nil || name == catalog.Root {
 		return false, unlessMissing(err)
 	}
 	return !slices.ContainsFunc(c.Users, func(saved offsite.User) bool { return saved.Name == name && saved.Is(here) }), nil
@@ -156,7 +157,7 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) error {
 	u := catalog.User{
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin, Viewer: saved.Viewer,
-		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created, Salt: saved.Salt,
+		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created, Salt: saved.Salt, Review: r.review,
 	}
 	err := r.b.restoreSignOn(&u, saved)
 	err = cmp.Or(err, checkViewer(u), r.b.checkForeignUser(ctx, u))
@@ -176,7 +177,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 	}
 	have, err := r.b.cat.User(ctx, u.Name)
 	if err == nil && !saved.Is(have) {
-		r.note("user %q is another person here, who uses single sign-on; root gets the restored directories and media of that user", u.Name)
+		r.note(`user %q may be another person here, so root gets the restored directories and media of that user; "atoll chown" passes them on`, u.Name)
 	} else if err == nil && !have.Created.Equal(u.Created) {
 		r.note("user %q is left as it is, and owns the restored media of that user", u.Name)
 	}

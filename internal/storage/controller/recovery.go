@@ -12,8 +12,12 @@ import (
 func RecoveryProblems(st *catalog.State) []catalog.Problem {
 	h, r := &judge{st: st}, st.Recovery
 	if p := st.AccessPause; p != nil && st.Restored == nil {
+		what := "no password, key or certificate is accepted and no bucket is public"
+		if !p.Total() {
+			what = "some users and keys are not accepted"
+		}
 		h.add(note, "access-paused", `on a server, end what "atoll cluster resume --dry-run" lists and should not be there; then run "atoll cluster resume --access-only"`,
-			"no password, key or certificate is accepted and no bucket is public, because they were restored as of %s", p.Taken.UTC().Format(time.DateTime+" MST"))
+			"%s, because they were restored as of %s", what, p.Taken.UTC().Format(time.DateTime+" MST"))
 	}
 	if r == nil || st.Restored != nil {
 		return h.problems

@@ -48,7 +48,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	}
 	g := curve.New(o)
 	tcp := g.Distrusting(func(ctx context.Context) error {
-		if env.Catalog.State().AccessPause != nil { // A restored user may have become strict since, and root may have got a password.
+		if env.Catalog.State().AccessPause.Total() { // A restored user may have become strict since, and root may have got a password.
 			return auth.ErrPaused
 		}
 		return c.Policy.CheckTrust(ctx)

@@ -66,15 +66,15 @@ func (b backend) loadKey(ctx context.Context, id string) (accessKey, error) {
 // keyOf returns what a key allows, without its secret. It returns ErrNotExist if u, which may be nil, cannot use the key.
 func keyOf(k catalog.AccessKey, u *catalog.User) (*gateway.Key, error) {
 	who, err := auth.Admit(k.User, u)
-	if errors.Is(err, auth.ErrPaused) {
-		return nil, err
+	if errors.Is(err, auth.ErrPaused) || err == nil && u != nil && k.Paused(*u) {
+		return nil, auth.ErrPaused
 	}
 	if err != nil || who.Viewer || !k.BelongsTo(*u) {
 		return nil, fmt.Errorf("the user of access key %s: %w", k.ID, atoll.ErrNotExist)
 	}
 	return &gateway.Key{
 		ID: k.ID, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix,
-		BucketID: k.BucketID, BucketOwner: cmp.Or(k.BucketOwner, k.User),
+		BucketID: k.BucketID, BucketOwner: cmp.Or(k.BucketOwner, k.User), OnlyBuckets: k.OnlyBuckets,
 		Granted: func(b gateway.Bucket, write bool) bool {
 			return who.Can(actionFor(write), auth.Object{Path: b.Name, ID: b.ID, Owner: b.Owner})
 		},
