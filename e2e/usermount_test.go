@@ -114,7 +114,7 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("atoll umount m; ls m; atoll mount photos@one m"+login+"; cat m/a; atoll umount m; atoll cp photos:/a -"+login, "1 2 1 2 3")
 }
 
-// While a plain user's server is stopped, its mount keeps programs out of the directory underneath.
+// While a plain user's server cannot mount again, the given-up mount keeps programs out of the directory underneath.
 func TestPlainUsersServerCoversItsMounts(t *testing.T) {
 	t.Parallel()
 	needRoot(t)
@@ -127,26 +127,29 @@ func TestPlainUsersServerCoversItsMounts(t *testing.T) {
 	}
 	tiertest.Cluster(t)
 	const nobody = 65534
-	const script = `serve() { atoll server --nbd none --redis none 2>>log & }
-serve; trap 'kill $! 2>/dev/null; wait' EXIT
-until atoll fs create photos >>log 2>&1; do sleep 0.1; done
-mkdir m; atoll mount photos m >>log; echo kept >m/a; sync m
-kill $!; wait
-touch m/underneath 2>>log || echo refused
-serve
-until cat m/a 2>>log; do sleep 0.1; done
-atoll umount m >>log; ls m`
+	const script = `atoll server --nbd none --redis none 2>>log &
+trap 'kill $!; wait' EXIT
+exec 3>&1 >>log 2>&1
+until atoll fs create photos; do sleep 0.1; done
+atoll backup photos --name empty; atoll mkdir photos:/d
+mkdir m; atoll mount photos:/d m
+atoll restore photos@empty --yes
+until atoll mount | grep "of the file system"; do sleep 0.1; done
+touch m/underneath || echo refused >&3
+atoll mkdir photos:/d
+until touch m/back; do sleep 0.1; done
+atoll umount m; ls m >&3`
 	home := tempDir(t)
 	must(t, errors.Join(os.Chown(home, nobody, nobody), os.Chmod(filepath.Dir(atollPath), 0o755)))
 	t.Cleanup(func() { _ = unix.Unmount(filepath.Join(home, "m"), unix.MNT_FORCE|unix.MNT_DETACH) }) // A mount remains only after a failure.
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-ec", script)
 	cmd.Env = environ(home, "PATH="+filepath.Dir(atollPath)+":/usr/bin:/bin", "ATOLL_CONFIG="+os.DevNull, "ATOLL_SPARE=0", fmt.Sprint("ATOLL_LISTEN=127.0.0.1:", freePorts(t, 3)))
 	cmd.Dir, cmd.WaitDelay = home, 5*time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if out, err := cmd.Output(); err != nil || string(out) != "refused\nkept\n" {
+	if out, err := cmd.Output(); err != nil || string(out) != "refused\n" {
 		log, _ := os.ReadFile(filepath.Join(home, "log"))
 		t.Errorf("%q, %v\n%s", out, err, log)
 	}
