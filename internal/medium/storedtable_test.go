@@ -72,7 +72,11 @@ func TestStoredTableFollowsChanges(t *testing.T) {
 
 // compactedBook returns a book whose key 0 has moved. Its remap lies apart from the newest manifest.
 func compactedBook(t *testing.T, o *mediumtest.Owner) *book {
-	ctx, b := t.Context(), mustBook(t, o, o.Create("book", 64).ID)
+	return moveFirstKey(t, mustBook(t, o, o.Create("book", 64).ID))
+}
+
+func moveFirstKey(t *testing.T, b *book) *book {
+	ctx := t.Context()
 	must(t, b.put(0, 1))
 	must(t, b.m.SealOpen(ctx))
 	must(t, b.put(1, 2))
@@ -129,8 +133,9 @@ func TestSalvageReleasesWhatALostRemapKeeps(t *testing.T) {
 func TestDenseTableIsConverted(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("one")
-		b, dense := compactedBook(t, o), 0
+		b, dense := mustBook(t, o, o.Create("book", 64).ID), 0
 		b.m.WriteDenseChunks(&dense)
+		moveFirstKey(t, b)
 		must(t, b.m.Close(t.Context()))
 		if dense == 0 {
 			t.Fatal("the table has no dense chunk")

@@ -198,7 +198,8 @@ func testChoiceByClass(t *testing.T) {
 	full := func(n *catalog.Node) { n.Report.Full = true }
 	ssdSet := func(st *catalog.State, id atoll.CopysetID, bytes int64, nodes ...atoll.NodeID) {
 		st.Copysets[id] = catalog.Copyset{ID: id, Nodes: nodes, Class: "ssd"}
-		edit(st, func(n *catalog.Node) { n.Report.Sets = append(n.Report.Sets, catalog.SetBytes{ID: id, Bytes: bytes}) }, nodes...)
+		held := catalog.SetBytes{ID: id, Bytes: bytes, Single: true} // A set of one segment moves without a split.
+		edit(st, func(n *catalog.Node) { n.Report.Sets = append(n.Report.Sets, held) }, nodes...)
 	}
 	misplaced := func(st *catalog.State) { // Node 3 has space for two of these sets.
 		edit(st, full, 4, 5)
