@@ -1,5 +1,5 @@
 // The dialogs that change files.
-import { call, request, UserError } from '../../lib/api.js'
+import { call, confirming, request, UserError } from '../../lib/api.js'
 import { askForEach } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
 import { plural } from '../../lib/format.js'
@@ -161,16 +161,16 @@ export async function restoreEntries(place, version, entries) {
     before: async ({ discard }) => {
       if (!discard && !saved) saved = await saveBeforeRestore(medium, version)
     },
-    each: async entry => {
+    each: entry => confirming(async headers => {
       const file = join(path, entry.path)
       unrefused++
       try {
-        await request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file) } })
+        return await request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file), ...headers } })
       } catch (error) {
-        if (error instanceof UserError && refusals.includes(error.code)) unrefused--
+        if (error instanceof UserError && (error.loss || refusals.includes(error.code))) unrefused--
         throw error
       }
-    },
+    }),
   })
   if (saved && unrefused === 0) await dropUnneeded(medium, saved, entries.map(entry => join(path, entry.path)))
   if (restored.length === 0) return
