@@ -135,7 +135,7 @@ func (m *Medium) RepairMarked(ctx context.Context) (stream.Mended, []error) {
 }
 
 // Mend reads every copy of every segment where it lies, repairs what is damaged
-// from a good copy, and makes missing copies anew. The errors name what is not
+// from a good copy, and makes missing and unverified copies whole. The errors name what is not
 // whole afterwards, as ErrCorrupt. The nodes that could not be asked, and lost replicas that
 // the others can give back later, are errors of other kinds. Writes go on meanwhile.
 func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
@@ -154,6 +154,7 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 			return sum, append(bad, fmt.Errorf("repair medium %v: %w", m.id, timeout(err)))
 		}
 		got, errs := m.mend(ctx, s)
+		unverified := m.completeForCheck(ctx, s)
 		if s.Length == 0 && len(errs) > 0 { // if it was sealed meanwhile, what lies beyond its end does not count
 			now := m.mendable()
 			if i := slices.IndexFunc(now, func(e catalog.Sealed) bool { return e.Seg == s.Seg && e.Length > 0 }); i >= 0 {
@@ -168,6 +169,9 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 			continue // reclaimed meanwhile, so its replicas may be missing
 		}
 		sum.Add(got)
+		for _, one := range unverified {
+			silent[one.Node] = append(silent[one.Node], one)
+		}
 		for _, err := range errs {
 			if one := (*stream.NotMended)(nil); errors.As(err, &one) && !errors.Is(err, atoll.ErrCorrupt) {
 				silent[one.Node] = append(silent[one.Node], one)
@@ -191,6 +195,29 @@ func (m *Medium) repairSegments(ctx context.Context, list []catalog.Sealed) (sum
 		bad = append(bad, fmt.Errorf("node %v: %d replicas not read, the first: %w", id, len(silent[id]), silent[id][0].Err))
 	}
 	return sum, bad
+}
+
+// completeForCheck completes the unverified replicas of a segment, which reads them back. It returns those that stay
+// unverified, unless their nodes are removed.
+func (m *Medium) completeForCheck(ctx context.Context, s catalog.Sealed) (left []*stream.NotMended) {
+	if len(s.Unverified) == 0 || s.Length == 0 {
+		return nil
+	}
+	if st, _, _ := m.table.at(s.Seg.Ordinal).get(); st != stateLive {
+		return nil
+	}
+	still, cause := m.complete(ctx, s)
+	if outdated, _ := m.recordCompleted(ctx, s, still, cause); outdated { // After an error the sweep records it.
+		m.outdated.Store(true)
+		m.kick(m.keeps)
+	}
+	for _, id := range still {
+		if m.opts.Nodes.State().Nodes[id].State != catalog.NodeRemoved {
+			err := fmt.Errorf("a replica awaits repair (%v): %w", cause, atoll.ErrUnavailable)
+			left = append(left, &stream.NotMended{Node: id, Seg: s.Seg, Err: err})
+		}
+	}
+	return left
 }
 
 // awaitsSource reports whether some nodes of a segment do not answer, and whether the segment can be repaired if they return

@@ -31,7 +31,7 @@ func (m *Medium) sealMissed(ctx context.Context, before catalog.Head, copies []s
 }
 
 func (m *Medium) sealReplica(ctx context.Context, c stream.Copy, length atoll.BlockNo) error {
-	if c.Damaged { // A seal would clear that flag.
+	if c.Damaged { // It has to be read back first.
 		return atoll.ErrCorrupt
 	}
 	node, err := m.opts.Nodes.Node(c.Node)

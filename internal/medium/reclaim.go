@@ -1,6 +1,7 @@
 package medium
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -78,23 +79,24 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 	if err := m.abandonUnansweredShards(ctx); err != nil {
 		return err
 	}
-	if err := m.writeNote(ctx); err != nil {
-		return err
+	noteErr := m.writeNote(ctx) // On a full disk, a manifest may free the space that the note needs.
+	if noteErr != nil && !errors.Is(noteErr, atoll.ErrNoSpace) {
+		return noteErr
 	}
 	outdated := m.outdated.Swap(false)
 	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < m.opts.ManifestAfter && len(h.Abandoned) == 0 && !outdated {
-		return nil
+		return noteErr
 	}
 	err := m.writeManifest(ctx, nil)
 	if err != nil && outdated {
 		m.outdated.Store(true)
 	}
-	return err
+	return cmp.Or(err, noteErr)
 }
 
 // writeNote repeats the head in the log after a roll of the hot lane, once the
 // kind has gone on in the next segment: an idle medium opens no segment for it.
-// A note that NoteRecordSoon has asked for does not wait for that.
+// A note that NoteRecordSoon has asked for does not wait for that, and stays due until it is written.
 func (m *Medium) writeNote(ctx context.Context) error {
 	hot := &m.lanes[catalog.Hot]
 	n, asked := hot.rolled.Load(), m.noteAsked.Swap(false)
@@ -108,28 +110,35 @@ func (m *Medium) writeNote(ctx context.Context) error {
 	} else if ctx.Err() != nil { // interrupted by Close, which writes it
 		hot.rolled.CompareAndSwap(-1, n)
 		m.noteAsked.CompareAndSwap(false, asked)
+	} else if asked {
+		m.askForNote()
 	}
 	return m.note(err)
 }
 
 // NoteRecord repeats the medium's record in the log now, so that a catalog that is restored from
-// a backup learns of its last change. If that fails, a note follows the next append.
-func (m *Medium) NoteRecord(ctx context.Context) {
-	if _, err := m.appendNote(ctx); m.note(err) != nil {
-		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
-		m.kick(m.keeps)
+// a backup learns of its last change. If that fails, the medium retries while it is open.
+func (m *Medium) NoteRecord(ctx context.Context) error {
+	_, err := m.appendNote(ctx)
+	if m.note(err) != nil {
+		m.NoteRecordSoon()
 	}
+	return err
 }
 
 // NoteRecordSoon is NoteRecord in the background, for a caller that must not wait for the nodes.
 // Below the minimum of replicas, the note follows the next append.
 func (m *Medium) NoteRecordSoon() {
+	m.askForNote()
+	m.kick(m.keeps)
+}
+
+func (m *Medium) askForNote() {
 	if m.BelowMinimum() {
 		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
 	} else {
 		m.noteAsked.Store(true)
 	}
-	m.kick(m.keeps)
 }
 
 // appendNote writes one note at a time, because Find takes the last one in the log for the newest.
@@ -304,22 +313,31 @@ func (m *Medium) completeCopies(ctx context.Context) (outdated bool) {
 		if ctx.Err() != nil || !m.Serves() {
 			return outdated
 		}
-		still, err := m.complete(ctx, s)
-		if slices.Equal(still, s.Unverified) {
-			m.log.Debug("copies not completed", "medium", m.id, "seg", s.Seg, "err", err)
-			m.noteRefusal(s.Seg, err)
-			continue
-		}
-		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headVerified(h, s.Seg, still), nil })
-		if m.note(err) != nil {
+		still, cause := m.complete(ctx, s)
+		stale, err := m.recordCompleted(ctx, s, still, cause)
+		if err != nil {
 			return outdated
 		}
-		m.setUnverified(s.Seg.Ordinal, still)
-		outdated = outdated || sealedAt(m.own.head(), s.Seg) < 0
-		m.log.Info("copies completed", "medium", m.id, "seg", s.Seg, "left", len(still))
+		outdated = outdated || stale
 		m.removeDoomed(ctx) // Beside busy clients this loop takes hours, and their space must not wait for it.
 	}
 	return outdated
+}
+
+// recordCompleted records the result of complete. It reports whether that has made the manifest outdated.
+func (m *Medium) recordCompleted(ctx context.Context, s catalog.Sealed, still []atoll.NodeID, cause error) (outdated bool, err error) {
+	if slices.Equal(still, s.Unverified) {
+		m.log.Debug("copies not completed", "medium", m.id, "seg", s.Seg, "err", cause)
+		m.noteRefusal(s.Seg, cause)
+		return false, nil
+	}
+	err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headVerified(h, s.Seg, still), nil })
+	if m.note(err) != nil {
+		return false, err
+	}
+	m.setUnverified(s.Seg.Ordinal, still)
+	m.log.Info("copies completed", "medium", m.id, "seg", s.Seg, "left", len(still))
+	return sealedAt(m.own.head(), s.Seg) < 0, nil
 }
 
 // complete brings the unverified copies, or shards, of a segment to its length.

@@ -389,18 +389,27 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	v.reclaim.noteOutcome(victim.Ordinal, err)
 	v.reclaim.compactBackoff.note(err, s.Free)
 	took := time.Since(begun)
-	switch {
-	case err != nil && ctx.Err() == nil:
-		if v.reclaim.mayWarn() {
-			v.log.WarnContext(ctx, "segment not compacted; retrying", "seg", victim.Ordinal, "err", err)
-		}
-		return hardRest
-	case hurry:
-		return 0
-	case s.used() >= hardUsed:
-		return took
+	failed := err != nil && ctx.Err() == nil
+	if failed && v.reclaim.mayWarn() {
+		v.log.WarnContext(ctx, "segment not compacted; retrying", "seg", victim.Ordinal, "err", err)
 	}
-	return easyShare * took
+	return s.restAfter(took, hurry, failed)
+}
+
+// restAfter returns the pause after a compaction. One that has failed rests no less than one that has succeeded, or
+// compaction would take all the time just when saturated disks make it time out.
+func (s stock) restAfter(took time.Duration, hurry, failed bool) (rest time.Duration) {
+	switch {
+	case hurry:
+	case s.used() >= hardUsed:
+		rest = took
+	default:
+		rest = easyShare * took
+	}
+	if failed {
+		return max(rest, hardRest)
+	}
+	return rest
 }
 
 // choose takes the first segment that is not being compacted and of which at

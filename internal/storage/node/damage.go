@@ -28,10 +28,22 @@ func (n *Node) Damaged() (ids []atoll.SegmentID) {
 	return ids
 }
 
+// LostFile reports whether the node knows that the file of a segment is gone.
+func (n *Node) LostFile(id atoll.SegmentID) bool {
+	s, err := n.lookup(id)
+	if err != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.missing
+}
+
 // isDamaged reports whether the replica is known to lack blocks that it once had. The caller holds s.mu.
 func (s *seg) isDamaged() bool {
 	m := &s.mu
-	return m.damaged || m.missing || m.unreadable || m.ending == segment.Damaged
+	unsynced := m.err != nil && m.st.flags&doubtful != 0
+	return m.damaged || m.missing || m.unreadable || m.ending == segment.Damaged || unsynced
 }
 
 // needsRepair reports whether Damaged lists the segment. The caller holds s.mu.

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -140,7 +141,7 @@ func (n *Nodes) mendCopy(ctx context.Context, s catalog.Sealed, epoch atoll.Epoc
 	if len(v.Damaged) == 0 {
 		return n.mendLength(ctx, s, epoch, id, v, sum)
 	}
-	repair := func(r wire.Run) { n.mendRun(ctx, s.Seg, members, id, r) }
+	repair := func(r wire.Run) error { return n.mendRun(ctx, s.Seg, members, id, r) }
 	if sum, err = n.repairRuns(ctx, s.Seg, s.Length, node, id, v, repair); err != nil {
 		return sum, err
 	}
@@ -165,12 +166,17 @@ func upTo(v wire.VerifyResult, length atoll.BlockNo) wire.VerifyResult {
 // repairRuns calls repair for each run that v lists as damaged, and verifies the replica or shard again, up to length
 // unless that is 0. It repeats both while the damage shrinks, because one repair can make another possible: a batch whose
 // checksums are lost can be copied only whole, and its run begins at its header only once the blocks before it are sound.
-func (n *Nodes) repairRuns(ctx context.Context, seg atoll.SegmentID, length atoll.BlockNo, node wire.Node, id atoll.NodeID, v wire.VerifyResult, repair func(wire.Run)) (Mended, error) {
+// repair returns an error only if a node was late. What is left is then not known to be beyond repair.
+func (n *Nodes) repairRuns(ctx context.Context, seg atoll.SegmentID, length atoll.BlockNo, node wire.Node, id atoll.NodeID, v wire.VerifyResult, repair func(wire.Run) error) (Mended, error) {
 	sum := Mended{Checked: int64(v.Blocks), Damaged: damagedBlocks(v)}
 	left := sum.Damaged
+	var late error
 	for before := left + 1; left > 0 && left < before; {
+		late = nil
 		for _, r := range v.Damaged {
-			repair(r)
+			if late = repair(r); late != nil { // Each further run would wait as long.
+				break
+			}
 		}
 		after, err := node.Verify(ctx, seg)
 		if err != nil {
@@ -181,11 +187,30 @@ func (n *Nodes) repairRuns(ctx context.Context, seg atoll.SegmentID, length atol
 		sum.Repaired = max(0, sum.Damaged-left)
 	}
 	n.countMended(sum.Repaired, left)
+	if left > 0 && late != nil {
+		return sum, fmt.Errorf("%d damaged blocks await repair from a node that is late (%v): %w", left, late, atoll.ErrUnavailable)
+	}
 	if left > 0 {
 		return sum, fmt.Errorf("%d blocks are damaged, the first at %d, and were not repaired (no other replica has them, or the disk takes no writes): %w", left, v.Damaged[0].Block, atoll.ErrCorrupt)
 	}
 	n.log.Info("copy repaired", "seg", seg, "node", id, "len", sum.Repaired)
 	return sum, nil
+}
+
+// unanswered reports whether an error says nothing about a replica, because the request had no effect in time.
+func unanswered(err error) bool {
+	kinds := []error{atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrUnreachable, atoll.ErrUnavailable}
+	return !errors.Is(err, atoll.ErrCorrupt) && slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+}
+
+// ifLate returns err if a request went unanswered although its nodes are up, and else nil.
+func (n *Nodes) ifLate(err error, ids ...atoll.NodeID) error {
+	st := n.State()
+	away := func(id atoll.NodeID) bool { return !st.Nodes[id].Up || st.Nodes[id].State == catalog.NodeRemoved }
+	if !unanswered(err) || slices.ContainsFunc(ids, away) {
+		return nil
+	}
+	return err
 }
 
 func damagedBlocks(v wire.VerifyResult) (count int64) {
@@ -230,11 +255,11 @@ func (n *Nodes) remake(ctx context.Context, s catalog.Sealed, epoch atoll.Epoch,
 }
 
 // mendRun repairs a run of damaged blocks as far as other copies have them:
-// whole batches where headers or checksums were lost, blocks elsewhere.
-func (n *Nodes) mendRun(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID, r wire.Run) {
+// whole batches where headers or checksums were lost, blocks elsewhere. It is a repair function for repairRuns.
+func (n *Nodes) mendRun(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID, r wire.Run) (late error) {
 	target, err := n.Node(id)
 	if err != nil {
-		return
+		return err
 	}
 	for _, other := range members {
 		if other == id || ctx.Err() != nil {
@@ -244,14 +269,19 @@ func (n *Nodes) mendRun(ctx context.Context, seg atoll.SegmentID, members []atol
 		if err != nil {
 			continue
 		}
-		if mendBlocks(ctx, seg, source, target, r) == nil || mendBatches(ctx, seg, source, target, r) == nil {
-			return
+		if err = mendBlocks(ctx, seg, source, target, r); err != nil && !unanswered(err) {
+			err = mendBatches(ctx, seg, source, target, r)
 		}
+		if err == nil {
+			return nil
+		}
+		late = cmp.Or(late, n.ifLate(err, other))
 	}
+	return late
 }
 
 // mendBlocks copies a run block by block where it cannot be copied in pieces.
-// It goes on after an error and returns the first.
+// It goes on after damage and returns the first error, but stops at a request that gets no answer.
 func mendBlocks(ctx context.Context, seg atoll.SegmentID, source, target wire.Node, r wire.Run) error {
 	buf := host.Alloc(int(min(r.Blocks.Bytes(), mendPiece)))
 	defer buf.Release()
@@ -265,10 +295,14 @@ func mendBlocks(ctx context.Context, seg atoll.SegmentID, source, target wire.No
 	for at, end := r.Block, r.Block+r.Blocks; at < end && ctx.Err() == nil; {
 		p := buf.Bytes()[:min((end-at).Bytes(), int64(len(buf.Bytes())))]
 		next := at + atoll.BlockNo(len(p)/atoll.BlockSize)
-		if err := move(at, p); err != nil {
+		if err := move(at, p); unanswered(err) {
+			return err
+		} else if err != nil {
 			for ; at < next && len(p) > atoll.BlockSize; at++ {
 				if one := move(at, p[:atoll.BlockSize]); one == nil {
 					continue
+				} else if unanswered(one) {
+					return one
 				}
 				if first == nil {
 					first = err

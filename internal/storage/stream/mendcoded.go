@@ -236,7 +236,7 @@ func (m *mender) mend(ctx context.Context, r wire.Run) error {
 		if at > start {
 			err = m.mendPayload(ctx, at, next-at)
 		}
-		if err != nil { // checksums were lost with the header
+		if err != nil && !errors.Is(err, atoll.ErrTimeout) { // checksums were lost with the header
 			err = m.mendBatch(ctx, i)
 		}
 		if err != nil && first == nil {
@@ -321,9 +321,7 @@ func (n *Nodes) mendShard(ctx context.Context, c Coded, epoch atoll.Epoch, shard
 	if err != nil {
 		return sum, err
 	}
-	return n.repairRuns(ctx, c.Seg, 0, node, id, v, func(r wire.Run) {
-		_ = m.mend(ctx, r) // the next look tells what is left
-	})
+	return n.repairRuns(ctx, c.Seg, 0, node, id, v, func(r wire.Run) error { return n.ifLate(m.mend(ctx, r), m.ids...) })
 }
 
 // remakeShard makes a shard anew that a node has lost, or the end of which.

@@ -88,13 +88,13 @@ func ReplicaOn(ctx context.Context, node wire.Node, seg atoll.SegmentID) (c wire
 
 // runRepairer returns what repairs a damaged run of a copy, or of a shard if that is what the others
 // have. What is left the caller sees by verifying again.
-func (n *Nodes) runRepairer(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID) (func(wire.Run), error) {
+func (n *Nodes) runRepairer(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID, id atoll.NodeID) (func(wire.Run) error, error) {
 	shape, coded, err := n.ShapeOf(ctx, seg)
 	if err != nil {
 		return nil, err
 	}
 	if !coded {
-		return func(r wire.Run) { n.mendRun(ctx, seg, members, id, r) }, nil
+		return func(r wire.Run) error { return n.mendRun(ctx, seg, members, id, r) }, nil
 	}
 	ids, err := n.shards(seg, shape)
 	if err != nil {
@@ -107,7 +107,7 @@ func (n *Nodes) runRepairer(ctx context.Context, seg atoll.SegmentID, members []
 	if err != nil {
 		return nil, err
 	}
-	return func(r wire.Run) { _ = m.mend(ctx, r) }, nil
+	return func(r wire.Run) error { return n.ifLate(m.mend(ctx, r), ids...) }, nil
 }
 
 // refill makes a sealed copy anew whose file its node has lost.

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -346,6 +347,12 @@ func openCopy(ctx context.Context, node wire.Node, s catalog.Sealed, epoch atoll
 	if err := node.Create(ctx, s.Seg, epoch, size); !isExist(err) {
 		return 0, err // made, where only the file was lost; or not to be made
 	}
+	// A node cannot vouch for the length of a lost replica that is being refilled, but its batches are sound.
+	if c, there, err := ReplicaOn(ctx, node, s.Seg); err != nil {
+		return 0, err
+	} else if there && !c.Damaged && (!c.Sealed || c.Length == s.Length) {
+		return c.Length, nil
+	}
 	if !replaceable {
 		return 0, fmt.Errorf("the copy is of no use (%v, %d blocks) and no other can replace it: %w", tail.Grade, tail.Length, atoll.ErrUnavailable)
 	}
@@ -380,15 +387,20 @@ func (n *Nodes) sources(ctx context.Context, s catalog.Sealed, members []atoll.N
 	return append(whole, rest...)
 }
 
-// copyFromAny copies what a node lacks from the first source that can give it.
+// copyFromAny copies what a node lacks from the first source that can give it. A source that was late
+// decides the error, since it may have what the others lack.
 func (n *Nodes) copyFromAny(ctx context.Context, s catalog.Sealed, epoch atoll.Epoch, sources []wire.Node, to wire.Node, at atoll.BlockNo) error {
 	err := fmt.Errorf("no whole copy: %w", atoll.ErrUnavailable)
+	var late error
 	for _, from := range sources {
 		if err = n.copyBatches(ctx, s.Seg, epoch, from, to, at, s.Length); err == nil {
 			return nil
 		}
+		if unanswered(err) && !errors.Is(err, atoll.ErrUnreachable) {
+			late = err
+		}
 	}
-	return err
+	return cmp.Or(late, err)
 }
 
 // verifyInBackground verifies a replica in the time that its node's clients leave.
