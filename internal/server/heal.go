@@ -24,6 +24,7 @@ func (s *Server) startHealer(_, _ context.Context) error {
 	})
 	s.disks.SetHealer(h)
 	s.onStop(h.Close)
+	s.onStop(s.control.StartLogRetries())
 	return nil
 }
 

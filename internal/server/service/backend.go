@@ -110,6 +110,7 @@ type Backend struct {
 	judge        atomic.Pointer[controller.MediaJudge] // See mediaJudge.
 	versionBytes versionBytes
 	freezes      freezeSet
+	unlogged     unloggedSet
 	largeTurn    *semaphore.Weighted // snapshotMany holds it.
 	largeCalls   atomic.Int32        // So many calls of snapshotMany hold or await the turn.
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -12,11 +13,10 @@ import (
 )
 
 // logChange has a change of a medium's name, owner or settings repeated in its log, so that a restore of older
-// metadata does not undo it. The change itself has succeeded, so a failure is only logged.
+// metadata does not undo it. The change itself has succeeded, so a failure leads to a retry.
 func (b *Backend) logChange(ctx context.Context, rec catalog.Medium) {
-	if _, err := b.LogRecord(ctx, &atollv1.LogRecordRequest{Name: rec.Name}); err != nil {
-		b.log.Debug("record not repeated in the log", "medium", rec.ID, "err", err)
-	}
+	_, err := b.LogRecord(ctx, &atollv1.LogRecordRequest{Name: rec.Name})
+	b.retryLogging(rec.ID, err)
 }
 
 // LogRecord implements api.Backend.
@@ -41,8 +41,8 @@ func (b *Backend) logRename(ctx context.Context, rec catalog.Medium) {
 	}
 }
 
-// logRecordHere is LogRecord at the primary. A medium that was never written keeps occupying no space, and one
-// that has a defect or a missing node stays closed. Their next write logs the record.
+// logRecordHere is LogRecord at the primary. A medium that was never written keeps occupying no space, and its first
+// write logs the record. One that has a defect or a missing node stays closed, and the caller retries.
 func (b *Backend) logRecordHere(ctx context.Context, rec catalog.Medium, _ *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {
 	out := &atollv1.LogRecordResponse{}
 	o := b.volumes.Lookup(rec.ID)
@@ -60,14 +60,13 @@ func (b *Backend) logRecordHere(ctx context.Context, rec catalog.Medium, _ *atol
 		return out, nil
 	}
 	if controller.Summarize(controller.DefectsOf(b.cat.State(), rec.ID)).Grade == controller.Critical || !allAnswer(b.cat.State(), h) {
-		return out, nil
+		return nil, fmt.Errorf("log the record of %q: it has a defect, or a node is missing: %w", rec.Name, atoll.ErrUnavailable)
 	}
 	return out, b.volumes.Borrow(ctx, rec, noteRecordTimeout, func(ctx context.Context, o *mediaset.Handle) error {
-		err := o.Medium().RereadRecord(ctx) // Another caller may have opened it before the change.
-		if err == nil && !o.Medium().BelowMinimum() {
-			o.Medium().NoteRecord(ctx)
+		if err := o.Medium().RereadRecord(ctx); err != nil { // Another caller may have opened it before the change.
+			return err
 		}
-		return err
+		return noteNow(ctx, o)
 	})
 }
 
