@@ -248,7 +248,7 @@ func worthTelling(last, r NodeReport, every time.Duration) bool {
 	moved := last.Free - r.Free
 	return r.At.Sub(last.At) >= every || r.At.Before(last.At) ||
 		r.ReadOnly != last.ReadOnly || r.Full != last.Full || r.Silent != last.Silent || r.Errors != last.Errors ||
-		r.NoInodes != last.NoInodes || r.PoolFull != last.PoolFull ||
+		r.NoInodes != last.NoInodes || r.PoolFull != last.PoolFull || r.Saturated != last.Saturated || (r.Damage == nil) != (last.Damage == nil) ||
 		r.Total != last.Total || (r.Healing == nil) != (last.Healing == nil) || (r.Lack == nil) != (last.Lack == nil) ||
 		(r.Stray == 0) != (last.Stray == 0) || max(moved, -moved) > r.Total/100 ||
 		r.P99 > 2*last.P99 || 2*r.P99 < last.P99 || layoutOf(r) != layoutOf(last)

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -89,6 +90,25 @@ type NodeReport struct {
 	PoolFull bool `json:"poolFull,omitempty"`
 	// Lack is nil unless the node is known to lack replicas.
 	Lack *Lack `json:"lack,omitempty"`
+	// Damage is nil unless some of the node's replicas are known to be missing or damaged.
+	Damage *Damage `json:"damage,omitempty"`
+	// Saturated says that the node makes progress, but that requests keep waiting a second or longer for its disk.
+	Saturated bool `json:"saturated,omitempty"`
+}
+
+// Damage describes the replicas that a node knows to be missing or damaged. Unlike a Lack, it casts no doubt on the others.
+type Damage struct {
+	Replicas int               `json:"replicas"`
+	Segments []atoll.SegmentID `json:"segments"`      // These are the first MaxReportedDamage of them.
+	Err      string            `json:"err,omitempty"` // Err is empty until a repair has failed.
+}
+
+// MaxReportedDamage bounds Damage.Segments.
+const MaxReportedDamage = 32
+
+// May reports whether the damage may include a segment that matches. d may be nil.
+func (d *Damage) May(match func(atoll.SegmentID) bool) bool {
+	return d != nil && (d.Replicas > len(d.Segments) || slices.ContainsFunc(d.Segments, match))
 }
 
 // Lack describes the media of which a node lacks replicas, by the first of them.

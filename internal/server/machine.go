@@ -28,6 +28,7 @@ type Machine struct {
 	BootID    string // BootID differs between machines, and between the boots of one.
 	PID       int
 	WallClock func() time.Time // WallClock takes the place of the time of day. Timers and the monotonic clock stay.
+	Yield     func()           // Yield waits for the processor as other work would. The default is runtime.Gosched.
 
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
 	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
@@ -44,6 +45,9 @@ func (m Machine) withDefaults() Machine {
 	m.Net = cmp.Or[host.Net](m.Net, host.TCP{})
 	m.PID = cmp.Or(m.PID, os.Getpid())
 	m.Stripes = cmp.Or(m.Stripes, wire.StripesFor(runtime.GOMAXPROCS(0)/procsPerCore))
+	if m.Yield == nil {
+		m.Yield = runtime.Gosched
+	}
 	if m.Hostname == "" {
 		m.Hostname, _ = os.Hostname() // Without a name, the machine is known by its boot ID.
 	}

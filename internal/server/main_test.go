@@ -55,7 +55,7 @@ func tryStartBy(t *testing.T, begin startFunc, cfg *Config, o Options) (*Server,
 	o.Log, o.Version = cmp.Or(o.Log, testLog(t)), "test"
 	if virtualtest.Active() {
 		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
-		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: cmp.Or(o.Machine.Store, m.Store), WallClock: o.Machine.WallClock}
+		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: cmp.Or(o.Machine.Store, m.Store), WallClock: o.Machine.WallClock, Yield: o.Machine.Yield}
 	} else if err := hosttest.AwaitForks(); err != nil {
 		return nil, err
 	}

@@ -125,7 +125,7 @@ func (s *Server) newControl() {
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net, Keys: s.keys,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
 		Jobs: s.jobs, Data: s.cfg.Data, Replicas: s.cfg.Replicas, DiagnoseSignOn: s.signOn.Diagnose,
-		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, PingRedis: s.redis.Ping, Demo: s.opts.Demo,
+		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, PingRedis: s.redis.Ping, Yield: s.opts.Machine.Yield, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,

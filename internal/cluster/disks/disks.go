@@ -40,6 +40,7 @@ type Disk struct {
 	Record catalog.Node
 
 	watchdog  *watchdog
+	gauge     *saturationGauge
 	unchanged func() error // unchanged fails once Path no longer leads to the node's files.
 
 	roster *atomic.Pointer[roster] // roster is what was last written to the disk.
@@ -199,7 +200,7 @@ func (d *Set) prepare(ctx context.Context, path string, format bool, state catal
 	if err != nil {
 		return nil, err
 	}
-	k := &Disk{Path: path, dir: dir, fs: dir.FS, watchdog: newWatchdog(), roster: new(atomic.Pointer[roster]), counter: new(counter)}
+	k := &Disk{Path: path, dir: dir, fs: dir.FS, watchdog: newWatchdog(), gauge: new(saturationGauge), roster: new(atomic.Pointer[roster]), counter: new(counter)}
 	if d.opts.Faults {
 		k.fault = host.NewFault(dir.FS)
 		k.fs = k.fault
@@ -435,7 +436,8 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 		st, err = k.Node.Stat(ctx)
 		return err
 	})
-	if err == nil && k.watchdog.hangs() {
+	saturated, appends := k.gauge.observe(time.Now(), k.Node.Work(), k.watchdog.probeAge())
+	if err == nil && k.watchdog.hangs() && !appends {
 		err = errNoAnswer
 	}
 	stopped := errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrUnreachable)
@@ -445,7 +447,7 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	case stopped || err != nil && d.removed(k.Record.ID):
 		return nil // The node was stopped, which says nothing of its disk.
 	case err != nil:
-		return d.reportBroken(ctx, k, err)
+		return d.reportBroken(ctx, k, err, appends)
 	}
 	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
@@ -461,8 +463,11 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	}
 	d.mu.RUnlock()
 	r.Latency, r.Load = d.pace(k, r.At)
+	r.Saturated = saturated
 	if h := d.healer(); h != nil {
 		h.Report(k.Record.ID, &r)
+	} else {
+		r.Damage = heal.DamageOf(d.cat.State(), k.Record.ID, k.Node)
 	}
 	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, r)
 }
@@ -503,13 +508,16 @@ func (d *Set) pace(k *Disk, now time.Time) (latency time.Duration, load float64)
 }
 
 // reportBroken records in the catalog that a node's disk hangs, or that it answers with an error. The former
-// counts as down. The latter counts as read-only, so that its repair starts at once.
-func (d *Set) reportBroken(ctx context.Context, k *Disk, cause error) error {
+// counts as down. The latter counts as read-only, so that its repair starts at once. A node that still
+// completes appends is only saturated: avoiding or replacing it would add to the load.
+func (d *Set) reportBroken(ctx context.Context, k *Disk, cause error, appends bool) error {
 	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
 	last := d.cat.State().Nodes[k.Record.ID].Report
 	hung := errors.Is(cause, errNoAnswer) || errors.Is(cause, atoll.ErrTimeout)
 	switch {
+	case hung && appends:
+		hung, last.Saturated = false, true
 	case hung && !last.Silent:
 		d.log.Warn("node does not answer", "node", k.Record.ID, "path", k.Path)
 	case !hung && !last.ReadOnly:

@@ -88,9 +88,14 @@ func (w *watchdog) probeWith(write func()) {
 	}()
 }
 
-func (w *watchdog) hangs() bool {
-	began := w.began.Load()
-	return began != nil && time.Since(*began) >= hangAfter
+func (w *watchdog) hangs() bool { return w.probeAge() >= hangAfter }
+
+// probeAge returns how long the current probe has taken so far, or 0 if none runs.
+func (w *watchdog) probeAge() time.Duration {
+	if began := w.began.Load(); began != nil {
+		return time.Since(*began)
+	}
+	return 0
 }
 
 // close waits for the probe that is under way, and prevents others.

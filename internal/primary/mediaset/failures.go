@@ -93,7 +93,7 @@ func (v *Set) MediaProblems() []catalog.Problem {
 		}
 		if f.retry.IsZero() {
 			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", naming.KindName(f.kind), f.name, f.err)
-			p.Fix = "start the nodes that are down or free some space (atoll node ls); writes then resume automatically"
+			p.Fix = `writes resume by themselves; if no other problem explains the wait, check the load with "atoll top", and the server's log`
 		}
 		if errors.Is(f.err, crypt.ErrKey) {
 			p.Code, p.Fix = "key-missing", "nothing is damaged; restart the server with that key in its --key-file or from its --key-command"

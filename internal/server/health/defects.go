@@ -71,10 +71,15 @@ func (s *Monitor) checkOpenMedia(context.Context) {
 	}
 	if more := len(found) - namedFailures; more > 0 {
 		host := s.session().Process().Host
-		found = append(found[:namedFailures], catalog.Problem{
+		rest := catalog.Problem{
 			Code: "medium-failed", Severity: catalog.SeverityCritical, Object: "on " + host,
 			Text: fmt.Sprintf("further media that cannot be used on %s: %d", host, more), Fix: `fix the other problems first, then "atoll check"`,
-		})
+		}
+		if !slices.ContainsFunc(found[namedFailures:], func(p catalog.Problem) bool { return p.Code != "medium-stalled" }) {
+			rest.Code, rest.Fix = "medium-stalled", found[namedFailures].Fix
+			rest.Text = fmt.Sprintf("further media that cannot be written on %s: %d", host, more)
+		}
+		found = append(found[:namedFailures], rest)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -71,6 +71,7 @@ type Options struct {
 	ExternalEtcd bool
 	OpenGateways func() []OpenGateway
 	PingRedis    func(context.Context) error
+	Yield        func() // Yield waits for a processor as other work would.
 	Demo         bool
 
 	DiagnoseSignOn func(context.Context) []*atollv1.Finding
@@ -101,6 +102,8 @@ type Monitor struct {
 
 	probes sync.Map // probes maps each directory to a semaphore, a chan struct{} of capacity 1.
 
+	processor processorGauge
+
 	mu struct {
 		sync.Mutex
 		etcd        kv.EtcdStatus     // The status is zero if etcd does not answer.
@@ -125,6 +128,7 @@ func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 		periodic.Loop(monitorEvery, s.KeepAllReplicas),
 		periodic.Loop(controllersEvery, s.checkControllers),
 		periodic.Loop(monitorEvery, (&clockWatcher{s: s}).step),
+		func(ctx context.Context) { s.processor.run(ctx, s.opts.Yield) },
 		periodic.Loop(redisProbeEvery, s.checkRedis),
 		job("check the gateways", s.checkGateways),
 		s.membership.KeepGatewayRecord,
@@ -158,6 +162,7 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 	host := s.session().Process().Host
 	more := append(s.disks.Problems(st, host), s.membership.Superseded()...)
 	more = append(more, s.membership.ControllerProblems()...)
+	more = append(more, controller.ProcessorProblems(host, s.processor.wait())...)
 	if s.leads() {
 		more = append(more, copyProblems(st, s.cat.Clock().Now())...)
 	}

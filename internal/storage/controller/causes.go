@@ -330,7 +330,7 @@ func (t *tree) anySet(is func(catalog.Copyset) bool) bool {
 var consequenceOrder = []string{
 	"server-silent", "no-leader", "controller-cut-off", "node-full", "class-missing", "class-misplaced", "data-unreadable", "shards-unreadable",
 	"no-writes", "too-few-nodes", "too-few-for-code", "replicas-not-spread", "shards-on-one-host",
-	"replicas-missing", string(catalog.DefectInDoubt), "below-min-replicas", "medium-stalled", "medium-failed",
+	"replicas-missing", string(catalog.DefectInDoubt), "below-min-replicas", "medium-stalled", "medium-failed", nodeDamaged.code,
 }
 
 // subordinate moves the problems with a code beneath their cause, if they have one.
@@ -411,9 +411,13 @@ func (t *tree) causeOf(code string) *Cause {
 	case "too-few-for-code", "below-min-replicas":
 		return cmp.Or(t.causeOf("too-few-nodes"), with("no-writes", "too-few-nodes"))
 	case "replicas-missing":
-		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"), with("data-lost"), with("too-few-for-code"))
+		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with("node-incomplete"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"), with("data-lost"), with("too-few-for-code"))
 	case "class-missing", string(catalog.DefectInDoubt):
 		return anyOutage
+	case nodeDamaged.code:
+		return with("node-incomplete")
+	case "medium-stalled":
+		return cmp.Or(t.causeOf("medium-failed"), with(diskSaturated.code), with(codeProcessorSaturated))
 	default: // A medium can also fail by itself, so a loss of redundancy alone does not explain it.
 		return cmp.Or(with("catalog-no-quorum"), with("data-unreadable", "shards-unreadable", "no-writes"))
 	}

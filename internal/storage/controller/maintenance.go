@@ -118,6 +118,11 @@ func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID, minReplic
 	if incomplete > 0 { // The host may have the only replica of some segment.
 		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d %s replicas that repair has yet to make", incomplete, plural(incomplete, "medium lacks", "media lack")))
 	}
+	for _, id := range sortedNodes(rest) {
+		if n := rest.Nodes[id]; damageOf(n) != nil && readable(n) && !n.Report.ReadOnly {
+			a.Obstacles = append(a.Obstacles, nodeNames(rest, id)+" has missing or damaged replicas that repair has yet to make whole")
+		}
+	}
 	for _, set := range rest.Copysets {
 		here := slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return slices.Contains(nodes, id) })
 		if here && readableMembers(rest, set) == needs(rest, set) {

@@ -48,14 +48,17 @@ type MediaJudge struct {
 	sizes  map[int]setCount
 	failed map[string]bool // Servers report that the media with these names cannot be used.
 	more   bool            // Some server has more such media than it names.
+
+	damaged map[atoll.MediumID]bool // Nodes report missing or damaged replicas of these media.
 }
 
-// setCount counts the copysets of one size, those that lack a member, and those that lack all.
-type setCount struct{ all, short, unreadable int }
+// setCount counts the copysets of one size, those that lack a member, those that lack all, and those with a member
+// that has more damaged replicas than it names.
+type setCount struct{ all, short, unreadable, unnamed int }
 
 // NewMediaJudge returns a judge that is safe for concurrent use.
 func NewMediaJudge(st *catalog.State) *MediaJudge {
-	j := &MediaJudge{State: st, usable: st.WritableReplicas(), sizes: map[int]setCount{}, failed: map[string]bool{}}
+	j := &MediaJudge{State: st, usable: st.WritableReplicas(), sizes: map[int]setCount{}, failed: map[string]bool{}, damaged: damagedMedia(st)}
 	for _, set := range st.Copysets {
 		count := j.sizes[len(set.Nodes)]
 		count.all++
@@ -64,6 +67,9 @@ func NewMediaJudge(st *catalog.State) *MediaJudge {
 		}
 		if readableMembers(st, set) == 0 {
 			count.unreadable++
+		}
+		if hasUnnamedDamage(st, set) {
+			count.unnamed++
 		}
 		j.sizes[len(set.Nodes)] = count
 	}
@@ -97,6 +103,9 @@ func (j *MediaJudge) countParts(use catalog.CopysetUse, wanted int) (count setCo
 		if readableMembers(j.State, set) < max(1, use.Data) {
 			count.unreadable++
 		}
+		if hasUnnamedDamage(j.State, set) {
+			count.unnamed++
+		}
 	}
 	return count
 }
@@ -109,12 +118,13 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 	}
 	v := Verdict{Grade: Healthy, Short: has(catalog.DefectIncomplete)}
 	unusable := j.failed[m.Name] || j.usable < m.Minimum || has(catalog.DefectDamaged) || has(catalog.DefectInDoubt) || has(catalog.DefectLost)
+	v.Short = v.Short || j.damaged[m.ID]
 	maybeShort := false
 	for _, use := range m.Copysets {
 		parts := j.countParts(use, m.Replicas)
 		v.Short = v.Short || parts.all > 0 && parts.short == parts.all
 		unusable = unusable || parts.all > 0 && parts.unreadable == parts.all
-		maybeShort = maybeShort || parts.short > 0
+		maybeShort = maybeShort || parts.short > 0 || parts.unnamed > 0
 	}
 	if m.Partial {
 		own := j.sizes[m.Replicas]
@@ -122,7 +132,7 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		unusable = unusable || own.all > 0 && own.unreadable == own.all
 		for size, count := range j.sizes {
 			mayUse := size == m.Replicas || m.Coded || m.Clone
-			maybeShort = maybeShort || count.short > 0 && mayUse
+			maybeShort = maybeShort || count.short+count.unnamed > 0 && mayUse
 		}
 	}
 	if maybeShort && !v.Short {

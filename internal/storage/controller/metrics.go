@@ -1,6 +1,8 @@
 package controller
 
 import (
+	"cmp"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/atollstore/atoll/internal/catalog"
@@ -12,6 +14,7 @@ type Metrics struct {
 	up       *prometheus.GaugeVec
 	total    *prometheus.GaugeVec
 	free     *prometheus.GaugeVec
+	damaged  *prometheus.GaugeVec
 	capacity [7]*prometheus.GaugeVec // raw total and free, usable total and free, raw used, reserved and reclaimable
 	copysets *prometheus.GaugeVec
 	segments prometheus.Counter
@@ -46,8 +49,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.moves = vec("atoll_copyset_moves", "Members of copysets that are being replaced, by reason.", "reason")
 	m.stuck = vec("atoll_copysets_stuck", "Copysets that need repair and have no replacement node.")
 	m.pending = vec("atoll_repair_pending_bytes", "Bytes still to be copied for new members of copysets, as far as listed.")
+	m.damaged = vec("atoll_node_damaged_replicas", "Replicas that a node knows to be missing or damaged.", "node")
 	m.classes = newClassMetrics(reg)
-	reg.MustRegister(m.up, m.total, m.free, m.copysets, m.segments, m.moves, m.stuck, m.pending)
+	reg.MustRegister(m.damaged, m.up, m.total, m.free, m.copysets, m.segments, m.moves, m.stuck, m.pending)
 	for _, c := range m.capacity {
 		reg.MustRegister(c)
 	}
@@ -59,7 +63,7 @@ func (m *Metrics) forget() {
 	if m == nil {
 		return
 	}
-	for _, v := range append(m.capacity[:], m.up, m.total, m.free, m.copysets, m.moves, m.stuck, m.pending) {
+	for _, v := range append(m.capacity[:], m.damaged, m.up, m.total, m.free, m.copysets, m.moves, m.stuck, m.pending) {
 		v.Reset()
 	}
 	m.classes.show(nil)
@@ -77,9 +81,11 @@ func (m *Metrics) observe(st *catalog.State, copies int) {
 			m.up.DeleteLabelValues(label)
 			m.total.DeleteLabelValues(label)
 			m.free.DeleteLabelValues(label)
+			m.damaged.DeleteLabelValues(label)
 			continue
 		}
 		m.up.WithLabelValues(label).Set(truth(n.Up))
+		m.damaged.WithLabelValues(label).Set(float64(cmp.Or(damageOf(n), &catalog.Damage{}).Replicas))
 		if n.Up {
 			m.total.WithLabelValues(label).Set(float64(n.Report.Total))
 			m.free.WithLabelValues(label).Set(float64(n.Report.Free))

@@ -12,12 +12,14 @@ import (
 type nodeFault struct{ code, one, many, fix string }
 
 var (
-	nodeDown     = nodeFault{"node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`}
-	nodeSilent   = nodeFault{"node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`}
-	nodeReadOnly = nodeFault{"node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `mount a new disk, and on its server: "atoll node replace NODE DIR"`}
-	nodeFull     = nodeFault{"node-full", "is full", "are full", fixSpace}
-	nodeDraining = nodeFault{"node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`}
-	nodeDamaged  = nodeFault{"scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet",
+	nodeDown      = nodeFault{"node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`}
+	nodeSilent    = nodeFault{"node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`}
+	nodeReadOnly  = nodeFault{"node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `mount a new disk, and on its server: "atoll node replace NODE DIR"`}
+	nodeFull      = nodeFault{"node-full", "is full", "are full", fixSpace}
+	nodeDraining  = nodeFault{"node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`}
+	diskSaturated = nodeFault{"disk-saturated", "is saturated: requests wait a second or longer for its disk", "are saturated: requests wait a second or longer for their disks",
+		fixLoad + `, or add a disk: "atoll node add DIR"; if the load is light, check the disk and what else uses it`}
+	nodeDamaged = nodeFault{"scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet",
 		`"atoll verify" repairs what it can and names the media that are affected`}
 )
 

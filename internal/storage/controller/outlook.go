@@ -69,6 +69,9 @@ func copyFails(st *catalog.State) bool {
 		if h := n.Report.Healing; h != nil && h.Stall.Segments > 0 && !h.Stall.Waits {
 			return true
 		}
+		if d := damageOf(n); d != nil && d.Err != "" {
+			return true
+		}
 	}
 	return false
 }
@@ -174,10 +177,19 @@ func indispensable(st *catalog.State, voters []string, minReplicas int) []string
 		require(minReplicas, hosts) // Without any one host, each of the others counts once.
 	}
 	for _, set := range st.Copysets {
-		var holders []string
+		var holders, damaged []string
 		for _, id := range set.Nodes {
-			if n := st.Nodes[id]; readable(n) && !isIncomplete(n) {
+			switch n := st.Nodes[id]; {
+			case !readable(n) || isIncomplete(n):
+			case damageOf(n).May(set.Contains):
+				damaged = append(damaged, n.Host)
+			default:
 				holders = append(holders, n.Host)
+			}
+		}
+		if len(holders) < needs(st, set) { // Each may have the last of some block.
+			for _, host := range damaged {
+				needed[host] = true
 			}
 		}
 		if len(st.Copies) > 0 {

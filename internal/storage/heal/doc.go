@@ -46,6 +46,8 @@
 //	H9  A member gets each segment that a head or manifest records as sealed in its
 //	    copysets, unless it is listed as unverified there. A node that went back in time counts
 //	    as current once it has them all, and doubts no unsealed segment. Only H7 deletes for that.
+//	H10 A replica that its node knows to be missing or damaged is in the node's next report, and its
+//	    repair begins at once. It counts until the node has it whole, or the records say that nobody needs it.
 //
 // The package does not choose nodes, and is not in the data path.
 package heal

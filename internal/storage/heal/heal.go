@@ -26,6 +26,9 @@ type Node interface {
 	FencedAt(seg atoll.SegmentID) atoll.Epoch
 	// Changes returns a number that grows whenever a segment is added, resized or removed.
 	Changes() uint64
+	// Damaged lists the replicas that the node knows to be missing or damaged, and LostFile tells the former.
+	Damaged() []atoll.SegmentID
+	LostFile(seg atoll.SegmentID) bool
 	// ScrubMark and SetScrubMark keep on the disk how far its copies were verified.
 	ScrubMark() node.ScrubMark
 	SetScrubMark(m node.ScrubMark) error
@@ -62,7 +65,7 @@ type Options struct {
 	// begin of the next; 0 means a day.
 	ScrubRate  int64
 	ScrubEvery time.Duration
-	// Sealed returns a medium's sealed segments, with the lengths of their replicas or shards. Without it no node is refilled.
+	// Sealed returns a medium's sealed segments, with the lengths of their replicas or shards. Without it no node is refilled or repaired.
 	Sealed func(ctx context.Context, id atoll.MediumID) ([]catalog.Sealed, error)
 
 	Log     *slog.Logger
@@ -82,6 +85,7 @@ type Healer struct {
 		usage      map[atoll.NodeID]usage
 		scrubs     map[atoll.NodeID]*catalog.Scrub
 		lacks      map[atoll.NodeID]*catalog.Lack
+		repairers  map[atoll.NodeID]*repairer
 		refillsDue map[atoll.NodeID]bool
 	}
 }
@@ -105,6 +109,7 @@ func Open(o Options) *Healer {
 	h.mu.usage = map[atoll.NodeID]usage{}
 	h.mu.scrubs = map[atoll.NodeID]*catalog.Scrub{}
 	h.mu.lacks, h.mu.refillsDue = map[atoll.NodeID]*catalog.Lack{}, map[atoll.NodeID]bool{}
+	h.mu.repairers = map[atoll.NodeID]*repairer{}
 	ctx, cancel := context.WithCancel(context.Background())
 	h.cancel = cancel
 	h.wg.Go(func() { h.run(ctx) })
@@ -114,6 +119,7 @@ func Open(o Options) *Healer {
 	}
 	if o.Sealed != nil {
 		h.wg.Go(func() { h.forEachNode(ctx, h.refill) })
+		h.wg.Go(func() { h.forEachNode(ctx, h.repair) })
 	}
 	return h
 }
@@ -128,6 +134,7 @@ func (h *Healer) Close() error {
 // Report adds to a node's report what the healer knows of it.
 func (h *Healer) Report(id atoll.NodeID, r *catalog.NodeReport) {
 	s := h.usageOf(id, r)
+	r.Damage = h.damageOf(id)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r.Sets, r.Stray, r.Scrub, r.Lack = s.sets, s.stray, h.mu.scrubs[id], h.mu.lacks[id]

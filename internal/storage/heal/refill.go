@@ -267,6 +267,16 @@ func (r *refiller) lacks(ctx context.Context, s catalog.Sealed) (bool, error) {
 // copy makes the node's replica of a sealed segment, from the members that have all of it. current is the
 // head's epoch, and was read before the records that list the segment.
 func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epoch) error {
+	j, err := r.plan(ctx, s, current)
+	if err != nil {
+		return err
+	}
+	r.reportCopying(ctx, s.Seg.Medium)
+	return r.replicate(ctx, s, j)
+}
+
+// plan finds the sources and the epoch for copy.
+func (r *refiller) plan(ctx context.Context, s catalog.Sealed, current atoll.Epoch) (job, error) {
 	st := r.h.opts.Catalog.State()
 	var from []atoll.NodeID
 	var epoch atoll.Epoch
@@ -282,7 +292,7 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 		}
 	}
 	if len(from) == 0 {
-		return fmt.Errorf("no node that is up has segment %v", s.Seg)
+		return job{}, fmt.Errorf("no node that is up has segment %v", s.Seg)
 	}
 	// A node refuses a replica under the epoch that deleted it. If that epoch is over and the segment is still recorded,
 	// only this replica was given up, and the next epoch brings it back.
@@ -290,13 +300,17 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 	if _, there, err := stream.ReplicaOn(ctx, r.node, s.Seg); err == nil && !there && fenced < current {
 		fenced++
 	}
-	r.reportCopying(ctx, s.Seg.Medium)
+	return job{seg: s.Seg, length: s.Length, epoch: max(epoch, fenced), from: from}, nil
+}
+
+// replicate carries out a plan.
+func (r *refiller) replicate(ctx context.Context, s catalog.Sealed, j job) error {
 	start := time.Now()
 	ctx = qos.WithPacer(ctx, r.pacer)
-	err := r.h.opts.Nodes.Replicate(ctx, s, max(epoch, fenced), from, r.id)
+	err := r.h.opts.Nodes.Replicate(ctx, s, j.epoch, j.from, r.id)
 	if errors.Is(err, atoll.ErrExist) && r.mayReplace(ctx, s.Seg) {
 		if err = r.node.Evict(ctx, s.Seg); err == nil {
-			err = r.h.opts.Nodes.Replicate(ctx, s, max(epoch, r.node.FencedAt(s.Seg)), from, r.id)
+			err = r.h.opts.Nodes.Replicate(ctx, s, max(j.epoch, r.node.FencedAt(s.Seg)), j.from, r.id)
 		}
 	}
 	if err != nil {

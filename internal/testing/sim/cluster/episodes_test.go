@@ -15,6 +15,8 @@ import (
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/storage/node"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 var (
@@ -189,6 +191,10 @@ func (w *world) rot() {
 	if !total {
 		holders = []*disk{pick(w, holders...)}
 	}
+	if !total && w.oneIn(2) {
+		w.loseFiles(holders[0], id)
+		return
+	}
 	for _, d := range holders {
 		for _, b := range d.stamps(hosttest.KeepAll)[id] {
 			w.logf("%v rots in %s at %d", d, b.file, b.offset)
@@ -211,6 +217,28 @@ func (w *world) rot() {
 		m.checkContents()
 	}
 	w.forget(m)
+}
+
+// loseFiles deletes the segment files with a block while their server is down, as an fsck might.
+// Status must not be healthy before the block is back, which takes neither a read nor a scrub.
+func (w *world) loseFiles(d *disk, stamp string) {
+	d.machine.keepDown(func() {
+		d.machine.terminate()
+		for _, b := range d.stamps(hosttest.KeepAll)[stamp] {
+			w.logf("%v loses %s: %v", d, b.file, d.files.Remove(b.file))
+		}
+	}, time.Second)
+	w.within(w.plan.recovery, "all servers start", w.allServe)
+	w.within(w.plan.recovery, "the cluster becomes healthy", w.healthy)
+	w.within(statusLag, d.String()+" has its files back in a healthy cluster", func() (err error) { // A dropped segment goes after a grace.
+		d.inspect(func(n *node.Node, _ []wire.SegmentInfo) {
+			if lost := filter(n.Damaged(), n.LostFile); len(lost) > 0 && len(d.stamps(hosttest.KeepAll)[stamp]) == 0 {
+				err = fmt.Errorf("it lacks %v", lost)
+			}
+		})
+		return err
+	})
+	w.covered("lost segment files")
 }
 
 // rotAnywhere damages one disk under its clients, and may kill its server. Media with redundancy lose nothing.
