@@ -128,7 +128,11 @@ func (r *repairer) repairMedium(ctx context.Context, segs []atoll.SegmentID) {
 			s = recorded[i]
 		}
 		repairs.Go(func() error {
-			waits, err := r.repairReplica(ctx, s, head.Epoch, unsealed)
+			var waits bool
+			err := f.h.withinBudget(ctx, r.lastError(seg), func() (err error) {
+				waits, err = r.repairReplica(ctx, s, head.Epoch, unsealed)
+				return err
+			})
 			r.note(seg, attempt{err: err})
 			if waits {
 				return errUnsettled
@@ -185,6 +189,29 @@ func (r *repairer) hasSource(ctx context.Context, seg atoll.SegmentID) bool {
 		c, there, _ := stream.ReplicaOn(ctx, node, seg)
 		return there && !c.Damaged
 	})
+}
+
+func (r *repairer) lastError(seg atoll.SegmentID) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.attempts[seg].err
+}
+
+// withinBudget runs an attempt, and pays for it from the server's retry budget if the last one timed out. Other
+// failures come from no load, and could last long enough to leave writers nothing.
+func (h *Healer) withinBudget(ctx context.Context, last error, try func() error) error {
+	if !errors.Is(last, atoll.ErrTimeout) {
+		return try()
+	}
+	budget := h.opts.Nodes.Retries()
+	err := budget.Wait(ctx)
+	if err == nil {
+		err = try()
+	}
+	if err == nil {
+		budget.Succeeded()
+	}
+	return err
 }
 
 // note records an attempt. The next step forgets it if the replica is whole.

@@ -89,7 +89,7 @@ func (m *machine) boot() {
 	w.must("load settings", err)
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
 		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: p.etcdClient(), machine: m}, Hostname: m.name, PID: pid,
-		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
+		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p, Yield: func() { p.work(0) },
 		ChainBlocks:    w.plan.chainBlocks,
 		Stripes:        w.plan.stripes,
 		StripeBytes:    w.plan.stripeBytes,
