@@ -227,11 +227,11 @@ func (b *breakIn) tryMount(t *testing.T) {
 	s.t = t
 	dir := mountAt(&s, "backups", "mount")
 	object, own := filepath.Join(dir, "tree/small"), filepath.Join(dir, "tree/own")
-	must(t, os.WriteFile(own, []byte("junk"), 0o600))
+	must(t, os.Symlink("large", own)) // Under a default retention, a mount can create no file.
 	for what, err := range map[string]error{
 		"write": os.WriteFile(object, []byte("junk"), 0o600), "truncate": os.Truncate(object, 0), "remove": os.Remove(object),
 		"rename": os.Rename(object, own+"2"), "replace": os.Rename(own, object), "link": os.Link(object, own+"3"),
-		"backdate": os.Chtimes(object, time.Unix(1, 0), time.Unix(1, 0)),
+		"backdate": os.Chtimes(object, time.Unix(1, 0), time.Unix(1, 0)), "create": os.WriteFile(own+"4", []byte("junk"), 0o600),
 	} {
 		if !errors.Is(err, syscall.EPERM) {
 			t.Errorf("%s: %v, want EPERM", what, err)
