@@ -130,7 +130,7 @@ func (r *rbdCall) trashRemove() error {
 
 func (r *rbdCall) trashPurge() error {
 	if r.has("threshold") {
-		return unsupported("the trash is emptied by itself when room is short")(r)
+		return unsupported(`nothing purges by free space; "atoll trash purge --all" empties the trash`)(r)
 	}
 	before := time.Now()
 	if r.has("expired-before") {
