@@ -75,7 +75,8 @@ atoll_key() {
   "$root/bin/atoll" s3 key create "$1" -q | sed 's/^AWS_ACCESS_KEY_ID/access_key/; s/^AWS_SECRET_ACCESS_KEY/secret_key/'
 }
 
-# start_atoll takes a name, a program, the first of four ports, and the seconds of a day.
+# start_atoll takes a name, a program, the first of four ports, and the seconds of a day. It sets no max-lock: the suite's
+# users ask for at most a year in compliance mode, but in governance mode for the year 2140, which no cap allows.
 start_atoll() {
   local -x ATOLL_RUNTIME_DIR=$dir/$1 ATOLL_SERVER=unix:$dir/$1/data/api.sock
   mkdir "$dir/$1"

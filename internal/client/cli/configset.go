@@ -34,8 +34,9 @@ min-replicas can only be set here. Writes wait while fewer replicas than that
 can be written. It applies to the media without a minimum of their own, up to
 their number of replicas.
 
-max-lock caps the length of new locks, such as 90d. It can be raised or unset
-only on a server's own machine.
+max-lock caps the length of new locks, such as 90d. Without it, only
+administrators may lock for more than a year. Once set, it can be raised or
+unset only on a server's own machine.
 
 webhook is a URL that gets each problem when it begins and ends. With the value
 "-" it is read from standard input, which keeps it out of the shell's history.`,
