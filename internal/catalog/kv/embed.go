@@ -157,6 +157,7 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 		host.CloseLocked(s.lock)
 		return nil, fmt.Errorf("start etcd member %s in %s: %w", opts.Name, opts.Dir, explainFailedStart(opts.Dir, err))
 	}
+	s.e.Server.GoAttach(func() { commitDatabase(s.e.Server.KV(), s.e.Server.StoppingNotify()) })
 	if err := s.awaitReady(ctx, opts); err != nil {
 		s.quiet.Store(true)
 		s.e.Server.HardStop() // Close would wait until the member is ready or has stopped.
@@ -447,7 +448,7 @@ func etcdConfig(opts EtcdOptions, log *zap.Logger) (*embed.Config, error) {
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(guardStatus)}
 	cfg.QuotaBackendBytes, cfg.MaxRequestBytes = cmp.Or(opts.Quota, etcdQuota), etcdRequest
 	cfg.WarningApplyDuration, cfg.WarningUnaryRequestDuration = time.Second, 2*time.Second
-	cfg.SnapshotCatchUpEntries = catchUpEntries
+	cfg.SnapshotCatchUpEntries, cfg.BackendBatchInterval = catchUpEntries, backendInterval
 	cfg.InitialClusterToken = "atoll-" + opts.ClusterToken
 	setTicks(cfg, opts)
 	setPeers(cfg, opts)
