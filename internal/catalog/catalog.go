@@ -39,6 +39,8 @@ type Catalog struct {
 	lastDir atomic.Pointer[decodedDir]
 	ends    sessionEnds
 
+	reads, writes patience
+
 	unfollow atomic.Pointer[context.CancelFunc] // ends the present watch
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
@@ -56,7 +58,7 @@ type Options struct {
 }
 
 const (
-	// One request within a call may take so long, at first and at most: what a
+	// One request within a call may take so long, at first and at most, unless the store is slow (patience.go): what a
 	// follower passed on to a leader that died is lost without an error, so
 	// waiting longer does not help, and asking again is harmless.
 	tryFirst   = 500 * time.Millisecond
@@ -147,10 +149,8 @@ func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool,
 	start, unknown, backoff := time.Now(), false, retry.NewBackoff(retryWait, retryMax)
 	before := c.rev()
 	defer func() { c.metrics.took(time.Since(start).Seconds()) }()
-	for limit := tryFirst; ; limit = min(2*limit, tryTimeout) {
-		try, done := context.WithTimeout(ctx, limit)
-		res, err := c.kv.Txn(try, t)
-		done()
+	for limit := c.writes.first(); ; limit = c.writes.after(limit) {
+		res, err := c.try(ctx, t, limit, &c.writes)
 		c.seen(before, res.Rev)
 		switch {
 		case err == nil && res.OK:
@@ -185,6 +185,18 @@ func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool,
 			return res, false, fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
 		}
 	}
+}
+
+// try sends a transaction once, and tells p how long its answer took.
+func (c *Catalog) try(ctx context.Context, t Txn, limit time.Duration, p *patience) (TxnResult, error) {
+	ctx, done := context.WithTimeout(ctx, limit)
+	defer done()
+	start := time.Now()
+	res, err := c.kv.Txn(ctx, t)
+	if err == nil {
+		p.answered(time.Since(start))
+	}
+	return res, err
 }
 
 // rev returns the revision of the state, 0 before there is one.
@@ -230,10 +242,8 @@ func (c *Catalog) read(ctx context.Context, keys ...string) ([]KeyValue, error) 
 // query runs a transaction that only reads, retrying while the store does not answer.
 func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
 	backoff := retry.NewBackoff(retryWait, retryMax)
-	for limit := tryFirst; ; limit = min(2*limit, tryTimeout) {
-		try, done := context.WithTimeout(ctx, limit)
-		res, err := c.kv.Txn(try, t)
-		done()
+	for limit := c.reads.first(); ; limit = c.reads.after(limit) {
+		res, err := c.try(ctx, t, limit, &c.reads)
 		if err == nil {
 			return res, nil
 		}
