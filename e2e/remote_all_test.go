@@ -203,6 +203,8 @@ func restoreAllVersions(old, fresh *server, store string) {
 		t.Fatal(err)
 	}
 
+	// Only an intact description shows that csi is the same user in both clusters.
+	awaitDescription(t, objstore.Config{Address: store}, remote.Options{Plaintext: true}, `"csi"`)
 	fresh.refuses(2, "holes", "remote", "restore", "vault", "disk", "--versions", "--allow-holes")
 	fresh.atoll("remote", "limit", "vault", "128K") // The last version would take two minutes.
 	task := fresh.remoteTask("restore", "vault", "disk", "--versions", "--detach")

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/backup/remote"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -16,7 +18,7 @@ func TestRemoteSharedStore(t *testing.T) {
 	for _, s := range []*server{production, drill} {
 		s.atoll("remote", "add", "vault", store, "--unencrypted")
 	}
-	sharedRenames(production, drill)
+	sharedRenames(production, drill, store)
 	sharedNames(production, drill)
 	sharedRetention(production, drill, store)
 }
@@ -29,10 +31,8 @@ func wantSameVolume(s *server, name string, original *server, spec string) {
 }
 
 // Media come back under their last names, and directories with their owners.
-func sharedRenames(production, drill *server) {
-	for _, s := range []*server{production, drill} {
-		s.addUser(plainUser, plainPassword)
-	}
+func sharedRenames(production, drill *server, store string) {
+	production.addUser(plainUser, plainPassword)
 	production.atoll("mkdir", "shared")
 	for seed, then := range [][]string{{"rm", "boot", "--now", "--yes"}, {"mv", "boot", "shared/own/old"}, nil} {
 		production.create("boot", "1M", "--owner", plainUser)
@@ -51,6 +51,7 @@ func sharedRenames(production, drill *server) {
 		out := drill.atoll("remote", "copies", "vault")
 		return strings.Contains(out, "(now shared/own/old)") && strings.Contains(out, "(medium deleted)")
 	})
+	awaitDescription(drill.t, objstore.Config{Address: store}, remote.Options{Plaintext: true}, plainUser)
 	drill.create("boot", "1M")
 	drill.refuses(4, "left out: boot@1", "remote", "restore", "vault", "--all")
 	drill.atoll("rm", "boot", "--now", "--yes")
@@ -59,6 +60,9 @@ func sharedRenames(production, drill *server) {
 		wantSameVolume(drill, name, production, name)
 	}
 	drill.atoll("remote", "restore", "vault", "boot", "--as", "unrecorded/boot")
+	if r := command(drill.t, drill.env, plainPassword+"\n", drill.program, "user", "passwd", plainUser, "--server", drill.socket()); r.code != 0 {
+		drill.t.Fatalf("give the restored user a password: %s", r.err)
+	}
 	user := *drill
 	user.env = append(environ(drill.dir), "ATOLL_USER="+plainUser, "ATOLL_PASSWORD="+plainPassword)
 	user.refuses(5, "shared", "volume", "create", "shared/new", "1M")
