@@ -71,7 +71,7 @@ func (ch Chooser) Together(p *Plan, specs []string) error {
 		if s := all.seriesOf[c.Medium]; free[i] && s.name != "" && members[s] > 1 {
 			if len(groups[s]) == 0 {
 				return api.WithHint(fmt.Errorf("%q and the other media of %q have no copies of one instant: %w", specs[i], s.name, atoll.ErrInvalid),
-					"to restore different instants, name their versions, or restore one medium at a time")
+					"to restore different instants, name their versions")
 			}
 			h := ch.media[slices.IndexFunc(ch.media, func(h history) bool { return h.source == c.Medium })]
 			if err := h.checkCurrent(groups[s][0], c); err != nil {

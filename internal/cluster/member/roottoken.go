@@ -34,8 +34,7 @@ type tokenGrant struct {
 	end   context.CancelFunc
 }
 
-// PeerGrant returns the grant of another server's root token, or nil if token is none. It has no stamp, so its holder
-// gets root's plain access keys.
+// PeerGrant returns the grant of another server's root token, or nil if token is none. TokenGrant adds the stamp.
 func (s *Membership) PeerGrant(token string) *api.Grant {
 	hash := tokenHash(token)
 	s.tokens.mu.Lock()

@@ -110,9 +110,9 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		case err != nil:
 			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
 		case otherAccount || !saved[u.Name].Is(u):
-			err = fmt.Errorf("access key %.20q: its user %q is another person here: %w", k.ID, u.Name, atoll.ErrDenied)
+			err = fmt.Errorf("access key %.20q: its user %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, u.Name, atoll.ErrDenied)
 		case othersBucket:
-			err = fmt.Errorf("access key %.20q: its bucket's owner %q is another person here: %w", k.ID, k.BucketOwner, atoll.ErrDenied)
+			err = fmt.Errorf("access key %.20q: its bucket's owner %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, k.BucketOwner, atoll.ErrDenied)
 		case !trusted && !sameUser:
 			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
 		default:
