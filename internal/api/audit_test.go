@@ -54,7 +54,7 @@ func TestEveryChangeIsNoted(t *testing.T) {
 				{Caller{Root: true, Member: "server"}, nil, nil, false},
 			} {
 				trail := &auditTrail{refusal: c.refusal}
-				call := serverInterceptor{rights: trail, calls: trail}.WrapUnary(func(context.Context, connect.AnyRequest) (connect.AnyResponse, error) {
+				call := serverInterceptor{rights: trail, calls: trail, monitor: &fakeBackend{}}.WrapUnary(func(context.Context, connect.AnyRequest) (connect.AnyResponse, error) {
 					return connect.NewResponse(dynamicpb.NewMessage(method.Output())), c.result
 				})
 				request := connect.NewRequest(dynamicpb.NewMessage(method.Input()))

@@ -107,7 +107,7 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 		if err != nil && !open {
 			asksFirst := isFileClient(r)
 			if !asksFirst || r.Header.Get("Authorization") != "" {
-				o.Backend.Noted(r.Context(), Call{What: "call", Peer: r.RemoteAddr, Err: err})
+				o.Auditor.Noted(r.Context(), Call{What: "call", Peer: r.RemoteAddr, Err: err})
 			}
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("WWW-Authenticate", "Bearer")
@@ -155,7 +155,7 @@ func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, err
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		defer cancel()
-		return o.Backend.Login(ctx, name, password)
+		return o.Logins.Login(ctx, name, password)
 	}
 	root := Caller{Name: "root", Root: true}
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

@@ -27,8 +27,8 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 
 // Calls and streams move to a learned server, but calls about one server do not.
 func TestClusterClient(t *testing.T) {
-	first, _, _ := serve(t, Options{Backend: &fakeBackend{}, Token: "other", Cluster: "ours"})
-	second, _, _ := serve(t, Options{Backend: &fakeBackend{}, Token: "secret", Cluster: "ours"})
+	first, _, _ := serve(t, &fakeBackend{}, Options{Token: "other", Cluster: "ours"})
+	second, _, _ := serve(t, &fakeBackend{}, Options{Token: "secret", Cluster: "ours"})
 	dial := func(addrs string) *Client {
 		known := failover.Cluster{ID: "ours", Servers: []failover.Address{{URL: second.URL}}}
 		c, err := NewClusterClient(addrs, Credential{Token: "secret"}, nil, failover.NewMemory(known))

@@ -38,9 +38,9 @@ const (
 
 // sessions are the browsers that are logged in at this server. Its restart ends them.
 type sessions struct {
-	rights Rights
+	logins Logins
 	now    func() time.Time
-	// healthy is Backend.Healthy.
+	// healthy is Options.Healthy.
 	healthy func() error
 
 	mu   sync.Mutex
@@ -60,8 +60,8 @@ type session struct {
 	unmarked bool
 }
 
-func newSessions(r Rights, healthy func() error) *sessions {
-	return &sessions{rights: r, healthy: healthy, now: time.Now, code: map[string]session{}, open: map[string]session{}}
+func newSessions(l Logins, healthy func() error) *sessions {
+	return &sessions{logins: l, healthy: healthy, now: time.Now, code: map[string]session{}, open: map[string]session{}}
 }
 
 // newCode makes a code for root.
@@ -109,7 +109,7 @@ func (s *sessions) useCode(ctx context.Context, code string) (string, session, e
 
 // begin opens a session of a user who has proven to be that.
 func (s *sessions) begin(ctx context.Context, name string, issuer *Grant) (string, session, error) {
-	who, mark, err := s.rights.Now(ctx, name)
+	who, mark, err := s.logins.Now(ctx, name)
 	if err != nil {
 		return "", session{}, err
 	}
@@ -150,7 +150,7 @@ func (s *sessions) caller(ctx context.Context, token string) (Caller, error) {
 	}
 	look, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
-	who, mark, err := s.rights.Now(look, x.who.Name)
+	who, mark, err := s.logins.Now(look, x.who.Name)
 	if err == nil && mark != x.mark && !x.unmarked || errors.Is(err, atoll.ErrNotExist) {
 		s.end(token)
 		return Caller{}, errSession
@@ -216,7 +216,7 @@ func (s *sessions) serveLogin(w http.ResponseWriter, r *http.Request) {
 	var err error
 	if in.Code != "" {
 		token, x, err = s.useCode(ctx, in.Code)
-	} else if _, err = s.rights.Login(ctx, in.User, in.Password); err == nil {
+	} else if _, err = s.logins.Login(ctx, in.User, in.Password); err == nil {
 		token, x, err = s.begin(ctx, in.User, nil)
 	}
 	if err != nil {

@@ -88,7 +88,7 @@ func login(t *testing.T, base, body string) (status int, token string, cookies [
 
 func TestLoginCodeReportsTLS(t *testing.T) {
 	for _, useTLS := range []bool{false, true} {
-		_, _, c := serve(t, Options{Backend: &userBackend{}, Token: "secret", TLS: useTLS})
+		_, _, c := serve(t, &userBackend{}, Options{Token: "secret", TLS: useTLS})
 		if code, err := c.ConsoleCode(t.Context()); err != nil || code.TLS != useTLS {
 			t.Errorf("TLS is %t, want %t: %v", code.TLS, useTLS, err)
 		}
@@ -100,7 +100,7 @@ func TestLoginCodeReportsTLS(t *testing.T) {
 func TestConsole(t *testing.T) {
 	b := &userBackend{password: "right"}
 	files := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, CallerOf(r.Context()).Name) })
-	tcp, unix, _ := serve(t, Options{Backend: b, Token: "secret", Console: http.NotFoundHandler(), Mounts: []Mount{{Path: "/fs/", Known: files}}})
+	tcp, unix, _ := serve(t, b, Options{Token: "secret", Console: http.NotFoundHandler(), Mounts: []Mount{{Path: "/fs/", Known: files}}})
 	who := func(token string) (Caller, error) {
 		b.saw = Caller{}
 		c, err := NewClient(tcp.URL, Credential{Token: token}, nil)

@@ -217,8 +217,8 @@ func (w *reportingWriter) Flush() {
 // Unwrap lets http.ResponseController reach the connection.
 func (w *reportingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// reportInDiff puts reports between the messages of a diff, until stop is called.
-func reportInDiff(ctx context.Context, h http.Header, out func(*atollv1.DiffResponse) error) (send func(*atollv1.DiffResponse) error, stop func()) {
+// ReportInDiff puts reports between the messages of a diff, until stop is called.
+func ReportInDiff(ctx context.Context, h http.Header, out func(*atollv1.DiffResponse) error) (send func(*atollv1.DiffResponse) error, stop func()) {
 	interval := reportInterval(h)
 	if interval == 0 {
 		return out, func() {}

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -56,7 +58,9 @@ func (b *slowBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) 
 	return &atollv1.Entry{Path: r.Path}, b.work(ctx)
 }
 
-func (b *slowBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+func (b *slowBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
+	send, stop := ReportInDiff(ctx, out.Conn().RequestHeader(), out.Send)
+	defer stop()
 	if b.primary != nil {
 		in, err := b.primary.Versions.Diff(Forwarding(ctx), r)
 		for err == nil && in.Receive() {
@@ -105,7 +109,7 @@ func (c *slowCluster) serve(t *testing.T, addr string, b *slowBackend) *Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, local := NewHandlers(Options{Backend: b, Mounts: []Mount{{Path: files.Prefix, Known: b}}})
+	_, local := NewHandlers(withFake(b, Options{Mounts: []Mount{{Path: files.Prefix, Known: b}}}))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if b.old {
 			r.Header.Del(headerProgress)

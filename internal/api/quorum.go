@@ -7,11 +7,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// QuorumReporter is a Backend that knows without waiting whether it can use the catalog.
-type QuorumReporter interface {
-	HasQuorum() bool
-}
-
 // noQuorumError names the cause in the place of the request to the catalog that happened to fail.
 type noQuorumError struct{ error }
 
@@ -32,7 +27,7 @@ func WithoutQuorum(err error) error {
 
 // failure prepares the error of a call for the wire.
 func (i serverInterceptor) failure(err error) error {
-	if q, is := i.calls.(QuorumReporter); is && err != nil && !q.HasQuorum() {
+	if err != nil && !i.monitor.HasQuorum() {
 		err = WithoutQuorum(err)
 	}
 	return toConnect(err)

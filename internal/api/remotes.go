@@ -1,12 +1,6 @@
 package api
 
-import (
-	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-)
-
-// Remotes are the places outside the cluster that keep copies of media.
-type Remotes = atollv1connect.RemoteServiceHandler
+import "github.com/atollstore/atoll/internal/api/atollv1"
 
 // TaskError returns the error of a remote's task with its kind and hint; nil if it has none.
 func TaskError(t *atollv1.Task) error {
@@ -16,3 +10,11 @@ func TaskError(t *atollv1.Task) error {
 	failure := t.GetRemote().GetFailure()
 	return Told(failure.GetCode(), t.Error, failure.GetHint())
 }
+
+// States of a task.
+const (
+	TaskRunning   = "running"
+	TaskDone      = "done"
+	TaskFailed    = "failed"
+	TaskCancelled = "cancelled"
+)

@@ -12,85 +12,24 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/progress"
 )
 
-// Backend does what the API asks for. Its methods may be called concurrently,
-// return errors of atoll's kinds, and end with their context.
-type Backend interface {
-	Status(ctx context.Context) (*atollv1.GetStatusResponse, error)
-	Nodes(ctx context.Context) ([]*atollv1.Node, error)
-	SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error)
-	ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
-	AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error)
-	DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error)
-	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
-	ListReplacementWarnings(ctx context.Context, req *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
-	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
-	ResumeDeletion(ctx context.Context, req *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error)
-	Config(ctx context.Context) ([]*atollv1.Setting, error)
-	SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
-	Diagnose(ctx context.Context) ([]*atollv1.Finding, error)
-	CreateToken(ctx context.Context, ttl time.Duration) (token string, expires time.Time, err error)
-	Join(ctx context.Context, req *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
-
-	CreateVolume(ctx context.Context, req *atollv1.CreateVolumeRequest) (*atollv1.Volume, error)
-	Media(ctx context.Context, kind, after string, limit int) ([]*atollv1.Volume, error)
-	Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error)
-	CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error)
-	LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error)
-	FailWriters(ctx context.Context, req *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
-	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
-	SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
-	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
-	EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
-	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
-	SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
-	MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
-	AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error)
-	FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error)
-	FreezeVolume(ctx context.Context, req *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error)
-	ThawVolume(ctx context.Context, req *atollv1.ThawVolumeRequest) (*atollv1.ThawVolumeResponse, error)
-	WatchFreeze(ctx context.Context, req *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error)
-	DeleteVolume(ctx context.Context, req *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
-	CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
-
-	Members
-	Hosts
-	Versions
-	Names
-	Trash
-	Mirrors
-	Users
-	Tasks
-	Remotes
-	FileMounts
-	Insight
-	Encryption
-	S3
-	Rights
-
-	// Healthy returns nil when the server can serve.
-	Healthy() error
-}
-
-// DemoBackend is the part that only a demo serves.
-type DemoBackend interface {
-	Inject(ctx context.Context, node atoll.NodeID, fault string, delay time.Duration) (string, error)
-	AddNode(ctx context.Context) (node atoll.NodeID, path string, err error)
-}
-
 // Options configure the handlers.
 type Options struct {
-	Backend Backend
-	Demo    DemoBackend  // nil outside a demo
-	Metrics http.Handler // serves /metrics
-	Token   string       // bearer token for TCP
-	Mounts  []Mount      // what else is served under the same addresses
-	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
+	Services Services
+	Faults   bool // Faults has Services.Demo served.
+	Logins   Logins
+	Rights   Rights
+	Auditor  Auditor
+	Monitor  Monitor
+	Healthy  func() error // Healthy returns nil when the server can serve.
+	Metrics  http.Handler // serves /metrics
+	Token    string       // bearer token for TCP
+	Mounts   []Mount      // what else is served under the same addresses
+	Console  http.Handler // the console's page and what it consists of, for anybody; nil for none
 
 	// SignOn, if set, lets users sign in at an identity provider.
 	SignOn SignOn
@@ -127,17 +66,17 @@ type Mount struct {
 func NewHandlers(o Options) (tcp, unix http.Handler) {
 	mux := http.NewServeMux()
 	serveCalls(mux, o)
-	mux.HandleFunc("GET /healthz", healthz(o.Backend))
+	mux.HandleFunc("GET /healthz", healthz(o.Healthy, o.Monitor))
 	if o.Metrics != nil {
 		mux.Handle("GET /metrics", o.Metrics)
 	}
 	serveProfiles(mux)
 	private, public := http.NewServeMux(), http.NewServeMux()
-	in := newSessions(o.Backend, o.Backend.Healthy)
+	in := newSessions(o.Logins, o.Healthy)
 	mux.HandleFunc("POST "+CodePath, func(w http.ResponseWriter, r *http.Request) {
 		in.serveCode(w, r, o.TLS)
 		if CallerOf(r.Context()).Root {
-			o.Backend.Noted(r.Context(), Call{What: "create a login code for the console"})
+			o.Auditor.Noted(r.Context(), Call{What: "create a login code for the console"})
 		}
 	})
 	private.Handle("/", identify(o, in, true, reportProgress(mux)))
@@ -218,29 +157,29 @@ func serveProfiles(mux *http.ServeMux) {
 
 // serveCalls registers the services.
 func serveCalls(mux *http.ServeMux, o Options) {
-	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Backend, o.Backend}), connect.WithReadMaxBytes(1 << 20)}
+	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Rights, o.Auditor, o.Monitor}), connect.WithReadMaxBytes(1 << 20)}
 	opts = append(opts, refuseUnknownFields())
-	b := o.Backend
-	mux.Handle(atollv1connect.NewClusterServiceHandler(clusterService{b}, opts...))
-	mux.Handle(atollv1connect.NewMemberServiceHandler(memberService{b}, opts...))
-	mux.Handle(atollv1connect.NewHostServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewVolumeServiceHandler(volumeService{b}, opts...))
-	mux.Handle(atollv1connect.NewVersionServiceHandler(versionService{b}, opts...))
-	mux.Handle(atollv1connect.NewNamespaceServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewTrashServiceHandler(b, opts...))
-	serveMirrors(mux, b, opts)
-	mux.Handle(atollv1connect.NewUserServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewTaskServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewRemoteServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
-	mux.Handle(atollv1connect.NewInsightServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewEncryptionServiceHandler(b, opts...))
-	mux.Handle(atollv1connect.NewS3ServiceHandler(b, opts...))
+	s := o.Services
+	mux.Handle(atollv1connect.NewClusterServiceHandler(s.Cluster, opts...))
+	mux.Handle(atollv1connect.NewMemberServiceHandler(s.Members, opts...))
+	mux.Handle(atollv1connect.NewHostServiceHandler(s.Hosts, opts...))
+	mux.Handle(atollv1connect.NewVolumeServiceHandler(s.Volumes, opts...))
+	mux.Handle(atollv1connect.NewVersionServiceHandler(s.Versions, opts...))
+	mux.Handle(atollv1connect.NewNamespaceServiceHandler(s.Names, opts...))
+	mux.Handle(atollv1connect.NewTrashServiceHandler(s.Trash, opts...))
+	serveMirrors(mux, s.Mirrors, opts)
+	mux.Handle(atollv1connect.NewUserServiceHandler(s.Users, opts...))
+	mux.Handle(atollv1connect.NewTaskServiceHandler(s.Tasks, opts...))
+	mux.Handle(atollv1connect.NewRemoteServiceHandler(s.Remotes, opts...))
+	mux.Handle(atollv1connect.NewMountServiceHandler(s.Mounts, opts...))
+	mux.Handle(atollv1connect.NewInsightServiceHandler(s.Insight, opts...))
+	mux.Handle(atollv1connect.NewEncryptionServiceHandler(s.Keys, opts...))
+	mux.Handle(atollv1connect.NewS3ServiceHandler(s.S3, opts...))
 	if o.SignOn != nil {
 		mux.Handle(atollv1connect.NewSignOnServiceHandler(o.SignOn, opts...))
 	}
-	if o.Demo != nil {
-		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
+	if o.Faults {
+		mux.Handle(atollv1connect.NewDemoServiceHandler(s.Demo, opts...))
 	}
 }
 
@@ -340,8 +279,9 @@ func limitOf(procedure string) time.Duration {
 // whether its caller may make it, and notes which were passed on by another
 // server.
 type serverInterceptor struct {
-	rights Rights
-	calls  Auditor
+	rights  Rights
+	calls   Auditor
+	monitor Monitor
 }
 
 // endAudit records a call once: at the server where it came in. Only a member's certificate shows that it came

@@ -11,15 +11,41 @@ import (
 	"strings"
 	"testing"
 
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
+// fakeParts is all that the transport needs.
+type fakeParts interface {
+	apitest.Handlers
+	Logins
+	Rights
+	Auditor
+	Monitor
+	Healthy() error
+}
+
+// withFake returns o with f for every part.
+func withFake(f fakeParts, o Options) Options {
+	o.Services = Services{
+		Cluster: f, Members: f, Hosts: f, Volumes: f, Versions: f, Names: f, Trash: f, Mirrors: f, Users: f, Tasks: f, Remotes: f, Mounts: f, Insight: f, Keys: f, S3: f,
+	}
+	o.Logins, o.Rights, o.Auditor, o.Monitor, o.Healthy = f, f, f, f, f.Healthy
+	return o
+}
+
 // fakeBackend answers the calls that the tests make.
 type fakeBackend struct {
-	Backend // what is not needed panics
-	forward bool
+	fakeParts // what is not needed panics
+	forward   bool
 }
+
+func (*fakeBackend) HasQuorum() bool { return true }
+
+func (*fakeBackend) Problems(context.Context) (string, []*atollv1.Problem) { return "healthy", nil }
 
 func (*fakeBackend) Noted(context.Context, Call) {}
 
@@ -36,9 +62,9 @@ func (f *fakeBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) 
 	return &atollv1.Entry{Path: r.Path}, nil
 }
 
-func (f *fakeBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+func (f *fakeBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
 	for i := range 3 {
-		if err := send(&atollv1.DiffResponse{Extents: []*atollv1.Extent{{Offset: int64(i)}}}); err != nil {
+		if err := out.Send(&atollv1.DiffResponse{Extents: []*atollv1.Extent{{Offset: int64(i)}}}); err != nil {
 			return err
 		}
 	}
@@ -48,9 +74,9 @@ func (f *fakeBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, send fun
 	return nil
 }
 
-func serve(t *testing.T, o Options) (tcp, unix *httptest.Server, c *Client) {
+func serve(t *testing.T, f fakeParts, o Options) (tcp, unix *httptest.Server, c *Client) {
 	t.Helper()
-	a, b := NewHandlers(o)
+	a, b := NewHandlers(withFake(f, o))
 	tcp, unix = httptest.NewServer(a), httptest.NewServer(b)
 	t.Cleanup(tcp.Close)
 	t.Cleanup(unix.Close)
@@ -64,7 +90,7 @@ func serve(t *testing.T, o Options) (tcp, unix *httptest.Server, c *Client) {
 
 // A stream's answers arrive in order, and its error with kind and hint.
 func TestStream(t *testing.T) {
-	_, _, c := serve(t, Options{Backend: &fakeBackend{}, Token: "secret"})
+	_, _, c := serve(t, &fakeBackend{}, Options{Token: "secret"})
 	for from, want := range map[string]error{"": nil, "bad": atoll.ErrConflict} {
 		in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: "x", From: from})
 		if err != nil {
@@ -103,7 +129,7 @@ func TestStream(t *testing.T) {
 // made.
 func TestForwarding(t *testing.T) {
 	b := &fakeBackend{}
-	tcp, _, c := serve(t, Options{Backend: b, Token: "secret"})
+	tcp, _, c := serve(t, b, Options{Token: "secret"})
 	for _, want := range []bool{false, true} {
 		ctx := t.Context()
 		if want {
@@ -130,7 +156,7 @@ func TestMounts(t *testing.T) {
 	say := func(text string) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) })
 	}
-	tcp, unix, _ := serve(t, Options{Backend: &fakeBackend{}, Token: "secret", Mounts: []Mount{
+	tcp, unix, _ := serve(t, &fakeBackend{}, Options{Token: "secret", Mounts: []Mount{
 		{Path: "/door/", TCP: say("tcp"), Unix: say("unix")}, {Path: "/inner", Unix: say("inner")},
 	}})
 	get := func(base, path string, change func(*http.Request)) string {
@@ -212,7 +238,7 @@ func (*loginBackend) Conceal(_ context.Context, who Caller, response any) error 
 
 // Every call is put before the rights, root's too; and profiles are root's.
 func TestCallers(t *testing.T) {
-	tcp, unix, root := serve(t, Options{Backend: &loginBackend{}, Token: "secret"})
+	tcp, unix, root := serve(t, &loginBackend{}, Options{Token: "secret"})
 	as := func(base string, cred Credential) *Client {
 		c, err := NewClient(base, cred, nil)
 		if err != nil {

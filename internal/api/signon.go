@@ -91,7 +91,7 @@ type SignedIn struct {
 type signInHandler struct {
 	signOn   SignOn
 	sessions *sessions
-	calls    Members
+	calls    Auditor
 }
 
 // serveSignIn registers the steps, which need no credential.
@@ -99,7 +99,7 @@ func serveSignIn(public *http.ServeMux, o Options, in *sessions) {
 	if o.SignOn == nil {
 		return
 	}
-	h, ownPages := signInHandler{o.SignOn, in, o.Backend}, http.NewCrossOriginProtection()
+	h, ownPages := signInHandler{o.SignOn, in, o.Auditor}, http.NewCrossOriginProtection()
 	public.HandleFunc("GET "+signOnPath, func(w http.ResponseWriter, _ *http.Request) {
 		answerJSON(w, map[string]string{"label": o.SignOn.Label()})
 	})

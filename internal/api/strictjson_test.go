@@ -21,7 +21,7 @@ func (*settingsBackend) SetRedundancy(_ context.Context, r *atollv1.SetRedundanc
 }
 
 func TestUnknownJSONFieldIsRefused(t *testing.T) {
-	_, local, _ := serve(t, Options{Backend: &settingsBackend{}})
+	_, local, _ := serve(t, &settingsBackend{}, Options{})
 	for _, contentType := range []string{"application/json", "application/json; charset=utf-8"} {
 		for _, c := range []struct {
 			call, field string

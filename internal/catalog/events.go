@@ -174,3 +174,8 @@ func decodeEvent(kv KeyValue) (Event, error) {
 	}
 	return e, err
 }
+
+// CallEvent is the event of a call about a medium.
+func CallEvent(name string, kind MediumKind, format string, args ...any) Event {
+	return Event{Kind: "call", Text: fmt.Sprintf(format, args...), Object: name, MediumKind: kind}
+}

@@ -63,6 +63,9 @@ const PropBeforeRestore = "atoll.before-restore"
 // BeforeRestore reports whether a version holds a state that a restore replaced.
 func (v *Version) BeforeRestore() bool { return v.Props[PropBeforeRestore] != "" }
 
+// PropMadeBy is the version property that names the schedule rules for which the version was made.
+const PropMadeBy = "schedule"
+
 // Properties of the versions that a copy to a remote and a clone take for their own use.
 const (
 	PropForRemote = "remote"

@@ -45,20 +45,20 @@ func testStatusOfAbsentServers(t *testing.T) {
 	}
 	a := servers["a"]
 	awaitHealthy(t, a)
-	nodes, err := a.control.Nodes(ctx)
+	nodes, err := a.control.Cluster.ListNodes(ctx, nil)
 	noError(t, err)
-	for _, n := range nodes {
+	for _, n := range nodes.Nodes {
 		disk := slices.Index(servers[n.Host].cfg.disks(), n.Directory)
 		if disk < 0 || (n.Path != "") != (n.Host == "a") {
 			t.Fatalf("the wrong directory or path: %v", n)
 		}
-		succeeds(t)(a.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: n.Id, DiskClass: &[]string{"fast", "slow"}[disk]}))
+		succeeds(t)(a.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: n.Id, DiskClass: &[]string{"fast", "slow"}[disk]}))
 	}
-	succeeds(t)(a.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "coded", SizeBytes: 64 << 20, Redundancy: "ec=2+1"}))
-	succeeds(t)(a.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fast", SizeBytes: 64 << 20, DiskClass: "fast"}))
+	succeeds(t)(a.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "coded", SizeBytes: 64 << 20, Redundancy: "ec=2+1"}))
+	succeeds(t)(a.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fast", SizeBytes: 64 << 20, DiskClass: "fast"}))
 	awaitHealthy(t, a)
 
-	succeeds(t)(a.control.StartMaintenance(ctx, &atollv1.StartMaintenanceRequest{Host: "c", Duration: durationpb.New(time.Hour)}))
+	succeeds(t)(a.control.Hosts.StartMaintenance(ctx, &atollv1.StartMaintenanceRequest{Host: "c", Duration: durationpb.New(time.Hour)}))
 	mustStop(t, servers["c"])
 	for _, name := range []string{"coded", "fast"} {
 		dev := open(t, a, name)
@@ -72,7 +72,7 @@ func testStatusOfAbsentServers(t *testing.T) {
 			t.Errorf("want only %q: %s", want, text)
 		}
 		if strings.HasSuffix(want, "maintenance") {
-			succeeds(t)(a.control.EndMaintenance(ctx, &atollv1.EndMaintenanceRequest{Host: "c"}))
+			succeeds(t)(a.control.Hosts.EndMaintenance(ctx, &atollv1.EndMaintenanceRequest{Host: "c"}))
 		}
 	}
 
@@ -110,9 +110,9 @@ func wantReachable(t *testing.T, s *Server, hosts string) {
 	if strings.Join(got, " ") != hosts || int(st.NodesUp) != 2*len(got) {
 		t.Errorf("%v answer with %d nodes, want %s", got, st.NodesUp, hosts)
 	}
-	nodes, err := s.control.Nodes(t.Context())
+	nodes, err := s.control.Cluster.ListNodes(t.Context(), nil)
 	noError(t, err)
-	for _, n := range nodes {
+	for _, n := range nodes.Nodes {
 		if n.Up != slices.Contains(got, n.Host) {
 			t.Errorf("%v answer, but: %v", got, n)
 		}

@@ -31,7 +31,7 @@ func testRestorePausesAccess(t *testing.T) {
 	s := r.start(cfg)
 	defer func() { mustStop(t, s) }()
 	people(t, s)
-	ok(s.control.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: catalog.Root, Password: new("r")}))
+	ok(s.control.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: catalog.Root, Password: new("r")}))
 	disk, err := s.cat.MediumByName(ctx, "disk")
 	noError(t, err)
 	nbdKey := s.logins.Keys.Issue(disk, time.Now().Add(time.Hour))
@@ -51,7 +51,7 @@ func testRestorePausesAccess(t *testing.T) {
 		"an administrator's password": func() error { return errorOf(s.logins.Login(ctx, "carol", "c")) },
 		"root's password":             func() error { return errorOf(s.logins.Login(ctx, catalog.Root, "r")) },
 		"a password at Curve": func() error {
-			return errorOf(s.control.Authenticate(ctx, &atollv1.AuthenticateRequest{Name: "alice", Password: "a"}))
+			return errorOf(s.control.Users.Authenticate(ctx, &atollv1.AuthenticateRequest{Name: "alice", Password: "a"}))
 		},
 		"a session":          func() error { _, _, err := s.logins.Now(ctx, "alice"); return err },
 		"a connection":       func() error { return errorOf(s.logins.Identify(ctx, auth.LoggedIn("alice"))) },
@@ -66,7 +66,7 @@ func testRestorePausesAccess(t *testing.T) {
 	noError(t, err)
 	saved, err := s.cat.Backup(ctx)
 	noError(t, err)
-	ok(s.control.RevokeCertificate(ctx, &atollv1.RevokeCertificateRequest{Server: "revoked"}))
+	ok(s.control.Members.RevokeCertificate(ctx, &atollv1.RevokeCertificateRequest{Server: "revoked"}))
 	eventually(t, "the server has noted the revocation", func() bool { return useKey() != nil })
 
 	s = r.restoreTo(s, cfg, saved)
@@ -86,7 +86,7 @@ func testRestorePausesAccess(t *testing.T) {
 		return !c.Valid()
 	})
 	wantReported(t, s, "access-paused", "atoll cluster resume")
-	preview, err := s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
+	preview, err := s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
 	noError(t, err)
 	for _, part := range []string{`administrator "carol"`, `administrator "root"`, `"bob" has a valid certificate`, "server absent is down"} {
 		if !slices.ContainsFunc(preview.Access, func(line string) bool { return strings.Contains(line, part) }) {
@@ -94,7 +94,7 @@ func testRestorePausesAccess(t *testing.T) {
 		}
 	}
 
-	ok(s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{AccessOnly: true}))
+	ok(s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{AccessOnly: true}))
 	for what, use := range credentials {
 		if err := use(); err != nil {
 			t.Errorf("%s after the review: %v", what, err)
@@ -127,13 +127,13 @@ func testRetiredServerEnds(t *testing.T) {
 		s := start(t, testConfig(t, testDir(t), "--host", host, "--roles", "node,gateway", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
 		eventually(t, "its token counts", func() bool { return counts(s) && first.cat.State().RolesOf(s.home.ID()).Nodes > 0 })
 		eventually(t, "the drain begins", func() bool {
-			return errorOf(first.control.DrainHost(ctx, &atollv1.DrainHostRequest{Host: host, Remove: true})) == nil
+			return errorOf(first.control.Hosts.DrainHost(ctx, &atollv1.DrainHostRequest{Host: host, Remove: true})) == nil
 		})
 		eventually(t, "its token ends", func() bool { return !counts(s) })
 		return s
 	}
 	retired, kept := drained("retired"), drained("kept")
-	ok(first.control.DrainHost(ctx, &atollv1.DrainHostRequest{Host: "kept", Cancel: true}))
+	ok(first.control.Hosts.DrainHost(ctx, &atollv1.DrainHostRequest{Host: "kept", Cancel: true}))
 	time.Sleep(time.Minute)
 	wantReported(t, first, "server-retired", "server retired", "stop it")
 	if !valid(retired) || !counts(kept) {
@@ -147,5 +147,5 @@ func testRetiredServerEnds(t *testing.T) {
 		t.Error("a gateway that had nodes must keep its certificate, but not its token, while it is down")
 	}
 	clienttest.WantEvent(t, first, "certificates revoked, because retired is retired", retired.home.ID(), "")
-	ok(first.control.RevokeCertificate(ctx, &atollv1.RevokeCertificateRequest{Server: "retired"})) // Scripts for 0.5.0 do that.
+	ok(first.control.Members.RevokeCertificate(ctx, &atollv1.RevokeCertificateRequest{Server: "retired"})) // Scripts for 0.5.0 do that.
 }

@@ -86,17 +86,17 @@ func testRestorePausesDeletion(t *testing.T) {
 	cfg := r.config(3)
 	s := r.start(cfg)
 	defer func() { mustStop(t, s) }()
-	ok(s.control.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	ok(s.control.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
 	for _, name := range []string{"vm/disk", "vm/purged", "scheduled", "trashed"} {
 		create(t, s, name, "")
 	}
 	copies := func(name string) (n int) {
-		list, err := s.control.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, err := s.control.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		ok(nil, err)
 		return len(slices.DeleteFunc(list.Copies, func(c *atollv1.Copy) bool { return c.Name != name }))
 	}
 	versions := func() int {
-		list, err := s.control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "scheduled"})
+		list, err := s.control.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "scheduled"})
 		ok(nil, err)
 		return len(list.Versions)
 	}
@@ -106,20 +106,20 @@ func testRestorePausesDeletion(t *testing.T) {
 		return len(notes)
 	}
 	rule := &atollv1.SetRemoteRuleRequest{Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "every=1m:1", KeepDeleted: durationpb.New(time.Second)}
-	ok(s.control.SetRemoteRule(ctx, rule))
-	ok(s.control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "scheduled", Schedule: "every=1m:1"}))
+	ok(s.control.Remotes.SetRemoteRule(ctx, rule))
+	ok(s.control.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "scheduled", Schedule: "every=1m:1"}))
 	eventually(t, "the first copies", func() bool { return copies("vm/purged") > 0 && s.cat.State().RemoteJobs.Len() == 0 })
-	ok(s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/purged", Now: true}))
+	ok(s.control.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/purged", Now: true}))
 	backup := backUp(t, s)
 	rule.Keep, rule.KeepDeleted = "every=1m:100", durationpb.New(time.Hour)
-	ok(s.control.SetRemoteRule(ctx, rule))
+	ok(s.control.Remotes.SetRemoteRule(ctx, rule))
 	time.Sleep(time.Minute)
 	eventually(t, "copies gather", func() bool { return copies("vm/disk") >= 3 })
 	gathered := copies("vm/disk")
 
 	s = r.restoreTo(s, cfg, backup)
 	// The medium goes to the trash only now, because a restore adds a week for those that it finds there.
-	ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "trashed", Expires: timestamppb.New(time.Now().Add(time.Second))}))
+	ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "trashed", Expires: timestamppb.New(time.Now().Add(time.Second))}))
 	awaitMore := func() {
 		t.Helper()
 		before := versions()
@@ -139,7 +139,7 @@ func testRestorePausesDeletion(t *testing.T) {
 	s = r.start(cfg)
 	awaitMore()
 
-	preview, err := s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
+	preview, err := s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{DryRun: true})
 	ok(nil, err)
 	var due []string
 	for _, d := range preview.Due {
@@ -149,7 +149,7 @@ func testRestorePausesDeletion(t *testing.T) {
 	if want := []string{"copy vm/disk", "copy vm/purged", "trash trashed", "version scheduled"}; !slices.Equal(slices.Compact(due), want) || !s.cat.State().DeletionPaused() {
 		t.Errorf("the dry run lists %v, want %q", preview, want)
 	}
-	ok(s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
+	ok(s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	eventually(t, "the rule deletes again", func() bool { return copies("vm/disk") <= 2 && copies("vm/purged") == 0 })
 	eventually(t, "the schedule deletes again", func() bool { return versions() <= 2 })
 	eventually(t, "the trash expires again", func() bool { return trashed() == 0 })
@@ -170,11 +170,11 @@ func testNewerClaimKeepsTheName(t *testing.T) {
 	defer func() { mustStop(t, s) }()
 	createWithByte(t, s, "app", 1)
 	backup := backUp(t, s)
-	ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "app"}))
+	ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "app"}))
 	createWithByte(t, s, "app", 2)
 	for mark := range byte(4) { // The backup knows none of these, and their IDs are in any order.
 		if mark > 0 {
-			ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "new"}))
+			ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "new"}))
 		}
 		createWithByte(t, s, "new", mark+1)
 	}
@@ -190,8 +190,8 @@ func testNewerClaimKeepsTheName(t *testing.T) {
 			return e.Object == "app" && strings.Contains(e.Text, "atoll rm app-found-1")
 		})
 	})
-	ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "app-found-1"}))
-	ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "new-found-1", To: "old"}))
+	ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "app-found-1"}))
+	ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "new-found-1", To: "old"}))
 	eventually(t, "status lists the other two", func() bool { return len(problemsWithCode(s, "name-conflict")) == 2 })
 }
 
@@ -210,11 +210,11 @@ func testRemovedMediumYieldsItsName(t *testing.T) {
 		createWithByte(t, s, name, 1)
 	}
 	createWithByte(t, s, "golden", 2)
-	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"golden"}}))
+	ok(s.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"golden"}}))
 	backup := backUp(t, s)
-	ok(s.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "golden@last", Name: "unwritten"}))
-	ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "unwritten", To: "app", Replace: true}))
-	ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "vm"}))
+	ok(s.control.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "golden@last", Name: "unwritten"}))
+	ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "unwritten", To: "app", Replace: true}))
+	ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "vm"}))
 	createWithByte(t, s, "vm/disks/root", 3)
 
 	s = r.restoreTo(s, cfg, backup)
@@ -235,12 +235,12 @@ func testPurgedMediumReturnsToTheTrash(t *testing.T) {
 	s := r.start(cfg)
 	defer func() { mustStop(t, s) }()
 	purged := createWithByte(t, s, "app", 1)
-	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"app"}}))
-	ok(s.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "app@last", Name: "clone"}))
+	ok(s.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"app"}}))
+	ok(s.control.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "app@last", Name: "clone"}))
 	create(t, s, "empty", "")
 	backup := backUp(t, s)
 	for _, name := range []string{"clone", "app"} {
-		ok(s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
+		ok(s.control.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
 	}
 	gone := func() bool { return errorOf(s.cat.Medium(ctx, purged)) != nil }
 	eventually(t, "it is deleted", gone)
@@ -252,7 +252,7 @@ func testPurgedMediumReturnsToTheTrash(t *testing.T) {
 	wantReported(t, s, "medium-probably-deleted", `"app" was probably deleted`, `"clone"`, "atoll trash rm "+purged.String())
 	time.Sleep(virtualtest.Limit(10*time.Second, 0))
 	eventually(t, "healthy", func() bool { return s.monitor.Health().Grade == controller.Healthy })
-	ok(s.control.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
+	ok(s.control.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
 	eventually(t, "it is deleted again", func() bool { return gone() && len(problemsWithCode(s, "medium-probably-deleted")) == 0 })
 }
 
@@ -271,18 +271,18 @@ func testChangesOutlastOldBackup(t *testing.T) {
 	for i, name := range []string{"before", "closed", "open", "strict"} {
 		createWithByte(t, s, name, byte(i+1))
 	}
-	ok(s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "alice"}))
+	ok(s.control.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "alice"}))
 	dev := open(t, other, "open")
 	backup := backUp(t, s)
-	ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "before", To: "after"}))
-	ok(s.control.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "strict", MinReplicas: new(int32(2))}))
+	ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "before", To: "after"}))
+	ok(s.control.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "strict", MinReplicas: new(int32(2))}))
 	for _, name := range []string{"closed", "open"} {
-		ok(s.control.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: name, Owner: "alice"}))
-		ok(s.control.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{"description": "new"}}))
+		ok(s.control.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: name, Owner: "alice"}))
+		ok(s.control.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{"description": "new"}}))
 	}
 	export.Release(dev)
 	mustStop(t, other)
-	ok(s.control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "closed", Schedule: "daily=30"}))
+	ok(s.control.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "closed", Schedule: "daily=30"}))
 
 	s = r.restoreTo(s, cfg, backup)
 	record := func(name string) catalog.Medium {
@@ -318,7 +318,7 @@ func testReconciliationThatMissedNodes(t *testing.T) {
 	defer func() { mustStop(t, s) }()
 	join := func() *Config { return r.config(3, "--roles", "node", "--join", cfg.Listen, "--token", token(t, s, 0)) }
 	awaitNodes := func(n int) {
-		eventually(t, "the nodes are up", func() bool { return s.control.ActiveNodes() == n })
+		eventually(t, "the nodes are up", func() bool { return s.control.Manage.Policies.ActiveNodes() == n })
 	}
 	oldCfg := join()
 	old := r.start(oldCfg)

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -22,7 +23,7 @@ import (
 // at the primary, and users call the gateway.
 type apart struct {
 	primary, gateway *Server
-	root             *control
+	root             *service.API
 	alice, bob       *api.Client
 }
 
@@ -90,16 +91,16 @@ func (a *apart) names(t *testing.T) {
 		}
 	}
 
-	ok(a.root.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk", Name: "bobs-clone", Owner: "bob"}))
-	ok(a.root.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk", Name: "hers/clone"}))
+	ok(a.root.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk", Name: "bobs-clone", Owner: "bob"}))
+	ok(a.root.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk", Name: "hers/clone"}))
 	kids, err := a.alice.Versions.ListChildren(ctx, &atollv1.ListChildrenRequest{Name: "disk", Descendants: true})
 	if err != nil || len(kids.Children) != 1 || kids.Children[0].Name != "hers/clone" {
 		t.Errorf("alice sees the clones %v, %v", kids, err)
 	}
 
-	begun, err := a.root.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "hers/disk"})
+	begun, err := a.root.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "hers/disk"})
 	ok(begun, err)
-	ok(a.root.Volume(ctx, "bobs-clone", true)) // This opens the clone at the same server.
+	ok(a.root.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "bobs-clone", Open: true})) // This opens the clone at the same server.
 	id := begun.ImportId
 	want(t, errorOf(bob.Versions.KeepImport(ctx, &atollv1.KeepImportRequest{Medium: "bobs-clone", ImportId: id})), atoll.ErrNotExist)
 	want(t, errorOf(bob.Versions.CommitImport(ctx, &atollv1.CommitImportRequest{Medium: "bobs-clone", ImportId: id})), atoll.ErrNotExist)
@@ -127,10 +128,10 @@ func (a *apart) passwords(t *testing.T) {
 	password := "new"
 	for what, call := range map[string]func(context.Context) error{
 		"create": func(ctx context.Context) error {
-			return errorOf(a.root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "dora", Password: password}))
+			return errorOf(a.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "dora", Password: password}))
 		},
 		"change": func(ctx context.Context) error {
-			return errorOf(a.root.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "open", Password: &password}))
+			return errorOf(a.root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "open", Password: &password}))
 		},
 		"verify": func(ctx context.Context) error {
 			return a.primary.logins.Verify(ctx, catalog.User{Name: "bob"}, password)

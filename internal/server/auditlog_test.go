@@ -47,7 +47,7 @@ func TestEveryChangeBecomesAnEvent(t *testing.T) {
 			for methods, j := services.Get(i).Methods(), 0; j < methods.Len(); j++ {
 				m := methods.Get(j)
 				if name := string(m.Name()); api.Audited(name) && !slices.Contains(idle, name) {
-					ctx, audit := api.BeginAudit(api.WithOrigin(t.Context(), api.Origin{User: "alice", Address: name}), s.control, empty(m.Input()))
+					ctx, audit := api.BeginAudit(api.WithOrigin(t.Context(), api.Origin{User: "alice", Address: name}), s.control.Auditor, empty(m.Input()))
 					audit.Ended(ctx, empty(m.Output()), nil)
 					missing = append(missing, name, "failed "+name)
 					ctx = api.WithOrigin(ctx, api.Origin{User: "alice", Address: "failed " + name})
@@ -147,7 +147,7 @@ func TestEventsSayHowRightsChange(t *testing.T) {
 			"revoke access key":              &atollv1.RevokeAccessKeyRequest{Id: "x"},
 			"revoke token":                   &atollv1.RevokeTokenRequest{Id: secret},
 		} {
-			interrupted, audit := api.BeginAudit(api.WithOrigin(ctx, api.Origin{User: "root", Address: api.LocalAddress}), primary.control, request)
+			interrupted, audit := api.BeginAudit(api.WithOrigin(ctx, api.Origin{User: "root", Address: api.LocalAddress}), primary.control.Auditor, request)
 			object := "x"
 			switch request.(type) {
 			case *atollv1.RevokeAccessKeyRequest:
@@ -200,13 +200,13 @@ func TestReplacedDataLeavesEvents(t *testing.T) {
 			want("overwrite database by an import", name)
 
 			overwriteDatabase(t, at, name)
-			list, err := at.control.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: name})
+			list, err := at.control.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: name})
 			clienttest.NoError(t, err)
 			saved := list.Versions[len(list.Versions)-1]
 			if saved.Memo != "before an import" {
 				t.Errorf("the overwritten keys were not saved: %v", list)
 			}
-			succeeds(t)(at.control.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: fmt.Sprint(name, "@", saved.Number)}))
+			succeeds(t)(at.control.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: fmt.Sprint(name, "@", saved.Number)}))
 		}
 	})
 }

@@ -43,18 +43,18 @@ func TestRestoreStaleBackup(t *testing.T) {
 	write("old", 2)
 	write("grown", 2)
 	var file bytes.Buffer
-	if err := nodes.control.BackupCluster(ctx, &file); err != nil { // through the controller
+	if err := nodes.membership.WriteBackup(ctx, &file); err != nil { // through the controller
 		t.Fatal(err)
 	}
 
 	write("old", 20)
-	if _, err := b.ResizeVolume(ctx, "grown", 128<<20, false); err != nil {
+	if _, err := b.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: "grown", SizeBytes: 128 << 20}); err != nil {
 		t.Fatal(err)
 	}
 	write("grown", 30)
 	create(t, nodes, "new", "writeback")
 	write("new", 10)
-	if _, err := b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"old"}}); err != nil {
+	if _, err := b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"old"}}); err != nil {
 		t.Fatal(err)
 	}
 	dev := open(t, nodes, "new") // stays open: its log is unsealed when the catalog goes
@@ -110,19 +110,19 @@ func TestRestoreStaleBackup(t *testing.T) {
 			export.Release(dev)
 			return true
 		})
-		r, err := second.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := second.control.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("%s: %v %v", name, r, err)
 		}
 	}
-	vol, err := second.control.Volume(ctx, "grown", true)
+	vol, err := second.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "grown", Open: true})
 	if err != nil || vol.SizeBytes != 128<<20 {
 		t.Errorf("grown: %v %v", vol, err)
 	}
-	if r, err := second.control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "old"}); err != nil || len(r.Versions) != 1 {
+	if r, err := second.control.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "old"}); err != nil || len(r.Versions) != 1 {
 		t.Errorf("versions of old: %v %v", r, err)
 	}
-	if _, err := second.control.Volume(ctx, "idle", true); err != nil {
+	if _, err := second.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "idle", Open: true}); err != nil {
 		t.Errorf("one that nobody wrote to: %v", err)
 	}
 	mustStop(t, nodes)
@@ -154,7 +154,7 @@ func TestRestoreExternalEtcd(t *testing.T) {
 	create(t, s, "old", "writethrough")
 	write("old", 2)
 	var file bytes.Buffer
-	if err := s.control.BackupCluster(ctx, &file); err != nil {
+	if err := s.membership.WriteBackup(ctx, &file); err != nil {
 		t.Fatal(err)
 	}
 	write("old", 20)

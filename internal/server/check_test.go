@@ -29,20 +29,20 @@ func testCheckGone(t *testing.T) {
 		fill(t, dev, 4, true)
 		export.Release(dev)
 	}
-	if _, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}); err != nil {
+	if _, err := b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "parent", Now: true}); err != nil {
+	if _, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "parent", Now: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed", Id: atoll.MediumID(1).String()}); !errors.Is(err, atoll.ErrConflict) {
+	if _, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed", Id: atoll.MediumID(1).String()}); !errors.Is(err, atoll.ErrConflict) {
 		t.Errorf("deleting with another medium's id: %v", err)
 	}
-	gone, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"})
+	gone, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := b.Status(ctx)
+	st, err := b.Cluster.GetStatus(ctx, nil)
 	if err != nil || len(st.Kept) != 1 {
 		t.Fatalf("kept %v, %v", st.GetKept(), err)
 	}
@@ -54,13 +54,13 @@ func testCheckGone(t *testing.T) {
 			}
 		}
 	}
-	if l, err := b.ListTrash(ctx, &atollv1.ListTrashRequest{}); err != nil || len(l.Entries) != 1 || l.Entries[0].Path != "trashed" {
+	if l, err := b.Trash.ListTrash(ctx, &atollv1.ListTrashRequest{}); err != nil || len(l.Entries) != 1 || l.Entries[0].Path != "trashed" {
 		t.Errorf("in the trash: %v, %v", l, err)
 	}
-	if _, err := b.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Id: gone.TrashId}); err != nil {
+	if _, err := b.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Id: gone.TrashId}); err != nil {
 		t.Fatal(err)
 	}
-	_, err = b.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Id: gone.TrashId})
+	_, err = b.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Id: gone.TrashId})
 	want(t, err, atoll.ErrNotExist)
 	for _, name := range []string{"trashed", "clone"} {
 		dev := open(t, s, name)

@@ -50,7 +50,7 @@ func newClassCluster(t *testing.T, fast, slow int, args ...string) *classCluster
 
 func (c *classCluster) label(id int, class string) {
 	c.t.Helper()
-	_, err := c.control.SetNode(c.t.Context(), &atollv1.SetNodeRequest{Id: uint32(id), DiskClass: &class})
+	_, err := c.control.Cluster.SetNode(c.t.Context(), &atollv1.SetNodeRequest{Id: uint32(id), DiskClass: &class})
 	noError(c.t, err)
 }
 
@@ -58,7 +58,7 @@ func (c *classCluster) label(id int, class string) {
 func (c *classCluster) fill(r *atollv1.CreateVolumeRequest, mib int) {
 	c.t.Helper()
 	r.SizeBytes = 1 << 30
-	_, err := c.control.CreateVolume(c.t.Context(), r)
+	_, err := c.control.Volumes.CreateVolume(c.t.Context(), r)
 	noError(c.t, err)
 	c.write(r.Name, mib, 1)
 }
@@ -81,7 +81,7 @@ func (c *classCluster) check(name string, mib int, seed uint64) {
 	dev := open(c.t, c.Server, name)
 	defer export.Release(dev)
 	same(c.t, dev, mib, seed)
-	if r, err := c.control.CheckVolume(c.t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true}); err != nil || len(r.Problems) > 0 {
+	if r, err := c.control.Volumes.CheckVolume(c.t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true}); err != nil || len(r.Problems) > 0 {
 		c.t.Fatalf("check of %s: %v, %v", name, r, err)
 	}
 }
@@ -101,14 +101,14 @@ func (c *classCluster) close(name string) {
 
 func (c *classCluster) set(r *atollv1.SetRedundancyRequest) {
 	c.t.Helper()
-	_, err := c.control.SetRedundancy(c.t.Context(), r)
+	_, err := c.control.Volumes.SetRedundancy(c.t.Context(), r)
 	noError(c.t, err)
 }
 
 func (c *classCluster) inject(fault string, ids ...atoll.NodeID) {
 	c.t.Helper()
 	for _, id := range ids {
-		_, err := c.control.Inject(c.t.Context(), id, fault, 0)
+		_, err := c.control.Demo.Inject(c.t.Context(), &atollv1.InjectRequest{Node: uint32(id), Fault: fault})
 		noError(c.t, err)
 	}
 }
@@ -177,7 +177,7 @@ func (c *classCluster) awaitProblem(code string, listed bool) {
 
 func (c *classCluster) info(name string) *atollv1.Volume {
 	c.t.Helper()
-	v, err := c.control.Volume(c.t.Context(), name, false)
+	v, err := c.control.Volumes.GetVolume(c.t.Context(), &atollv1.GetVolumeRequest{Name: name})
 	noError(c.t, err)
 	return v
 }
@@ -203,12 +203,12 @@ func testClassOfAMedium(t *testing.T) {
 	mustStop(t, c.Server)
 	c.Server = start(t, c.cfg, Options{})
 	c.check("v", 6, 1)
-	_, err := c.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "clone"})
+	_, err := c.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "clone"})
 	noError(t, err)
 	c.write("clone", 2, 2)
 	c.await("clone", -1, 6)
 	eventually(t, "the status has both classes", func() bool {
-		status, _ := c.control.Status(t.Context())
+		status, _ := c.control.Cluster.GetStatus(t.Context(), nil)
 		l := status.GetClasses()
 		return len(l) == 2 && l[0].Name == "fast" && l[0].NodesUp == 3 && l[1].NodesTotal == 4 && l[1].RawTotalBytes == 4*256<<20 && l[1].UsableFreeBytes > l[0].UsableFreeBytes
 	})
@@ -242,7 +242,7 @@ func testColdClassByAge(t *testing.T) {
 	same(t, dev, 6, 1)
 	export.Release(dev)
 	c.inject("revive", 4)
-	_, err := c.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 5, State: "removed"})
+	_, err := c.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 5, State: "removed"})
 	noError(t, err)
 	c.await("old", 6, 12)
 	c.check("old", 6, 1)
@@ -303,7 +303,7 @@ func testRepairByClass(t *testing.T) {
 	c.fill(&atollv1.CreateVolumeRequest{Name: "plain"}, 1)
 	c.await("v", 8, 4)
 	c.awaitProblem("class-misplaced", true)
-	_, err := c.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "late"})
+	_, err := c.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "late"})
 	noError(t, err)
 	c.write("late", 4, 2)
 	c.await("late", 8, 4)
@@ -312,7 +312,7 @@ func testRepairByClass(t *testing.T) {
 
 	dir := c.dir + "/new"
 	noError(t, os.MkdirAll(dir, 0o700))
-	n, err := c.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: dir, DiskClass: "fast"})
+	n, err := c.control.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: dir, DiskClass: "fast"})
 	if err != nil || n.DiskClass != "fast" {
 		t.Fatalf("add a disk: %v, %v", n, err)
 	}
@@ -371,7 +371,7 @@ func testFullClass(t *testing.T) {
 	}
 	export.Release(tiered)
 	c.check("tiered", 70, 1)
-	_, err := c.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "tiered", Now: true})
+	_, err := c.control.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "tiered", Now: true})
 	noError(t, err)
 
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", Cache: "writethrough"}, 0)
@@ -404,7 +404,7 @@ func TestFullClassOfFileSystem(t *testing.T) {
 
 func testFullClassOfFileSystem(t *testing.T) {
 	c := newClassCluster(t, 3, 1, "--disk-limit", "64M", "--repair-after", "1h")
-	_, err := c.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "f", Kind: "fs", DiskClass: "fast"})
+	_, err := c.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "f", Kind: "fs", DiskClass: "fast"})
 	noError(t, err)
 	engine, release := clienttest.OpenEngine(t, c.Server, catalog.KindFS, "f")
 	defer release()
@@ -442,12 +442,12 @@ func testClassRefusals(t *testing.T) {
 		"want 0 or more":      {ColdClass: "slow", ColdAfter: durationpb.New(-1)},
 	} {
 		r.Name, r.SizeBytes = "v", 1<<20
-		if _, err := c.control.CreateVolume(t.Context(), r); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(err.Error(), say) {
+		if _, err := c.control.Volumes.CreateVolume(t.Context(), r); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(err.Error(), say) {
 			t.Errorf("want %q: %v", say, err)
 		}
 	}
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "slow"}, 0)
-	_, err := c.control.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=4"})
+	_, err := c.control.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=4"})
 	if !errors.Is(err, atoll.ErrInvalid) || c.info("v").Replicas != 3 {
 		t.Errorf("more replicas than the class has nodes: %v", err)
 	}
@@ -464,14 +464,14 @@ func testRestoreWithClasses(t *testing.T) {
 	c := newClassCluster(t, 3, 3)
 	b, ctx, must := c.control, t.Context(), succeeds(t)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 2)
-	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
-	must(b.CopyToRemote(ctx, &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{"v"}}))
+	must(b.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(b.Remotes.CopyToRemote(ctx, &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{"v"}}))
 	eventually(t, "copied", func() bool {
-		list, _ := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, _ := b.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		return len(list.GetCopies()) == 1
 	})
 	restore := func(as string) string {
-		r, err := b.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: as})
+		r, err := b.Remotes.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: as})
 		noError(t, err)
 		eventually(t, "restored", func() bool { return !c.info(as).Incomplete })
 		c.check(as, 2, 1)

@@ -34,24 +34,24 @@ func perishableConfig(t *testing.T) *Config {
 // addPerishables leaves a medium in the trash, a copy of a deleted medium, and a scheduled version.
 func addPerishables(t *testing.T, s *Server) {
 	b, ctx, must := s.control, t.Context(), succeeds(t)
-	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(b.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
 	for _, name := range []string{"vm/disk", "trashed", "scheduled"} {
 		create(t, s, name, "")
 	}
-	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "scheduled", Schedule: "monthly=1"}))
-	must(b.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{
+	must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "scheduled", Schedule: "monthly=1"}))
+	must(b.Remotes.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{
 		Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "monthly=2", KeepDeleted: durationpb.New(90 * 24 * time.Hour),
 	}))
 	eventually(t, "the first copy", func() bool {
 		return countCopies(t, s) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(maps.Collect(s.cat.State().RemoteJobs.All()))), (*catalog.RemoteJob).Active)
 	})
-	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
-	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"}))
+	must(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
+	must(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"}))
 	time.Sleep(15 * time.Second) // The store learns of the deletion.
 }
 
 func countCopies(t *testing.T, s *Server) int {
-	list, err := s.control.ListCopies(t.Context(), &atollv1.ListCopiesRequest{Remote: "vault"})
+	list, err := s.control.Remotes.ListCopies(t.Context(), &atollv1.ListCopiesRequest{Remote: "vault"})
 	noError(t, err)
 	return len(list.Copies)
 }
@@ -66,7 +66,7 @@ func wantPerishables(t *testing.T, s *Server) {
 	if n := countCopies(t, s); n != 1 {
 		t.Errorf("the deleted medium has %d copies", n)
 	}
-	list, err := s.control.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: "scheduled"})
+	list, err := s.control.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: "scheduled"})
 	if err != nil || len(list.Versions) == 0 || list.Versions[0].Number != 1 {
 		t.Errorf("the first scheduled version is gone: %v, %v", list, err)
 	}
@@ -146,7 +146,7 @@ func testWrongClockOfOneServerInThree(t *testing.T) {
 }
 
 func skewTexts(t *testing.T, s *Server) (texts []string) {
-	status, err := s.control.Status(t.Context())
+	status, err := s.control.Cluster.GetStatus(t.Context(), nil)
 	noError(t, err)
 	for _, p := range slices.DeleteFunc(status.Problems, func(p *atollv1.Problem) bool { return p.Code != "clock-skew" }) {
 		texts = append(texts, p.Text)

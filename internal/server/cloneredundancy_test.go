@@ -20,27 +20,27 @@ func testCloneReportsSharedRedundancy(t *testing.T) {
 	b := s.control
 	set := func(name, redundancy, shared string) {
 		t.Helper()
-		v, err := b.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
+		v, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
 		is(t, shared)(v.GetSharedRedundancy(), err)
 	}
 	wantWeak := func(shared string) {
 		t.Helper()
-		v, err := b.Volume(ctx, "clone", false)
+		v, err := b.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "clone"})
 		is(t, shared+" degraded degraded")(v.GetSharedRedundancy()+" "+v.GetHealth()+" "+statusOf(t, s).Health, err)
 	}
-	succeeds(t)(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "parent", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
+	succeeds(t)(b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "parent", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
 	writeAndClose(t, s, "parent")
-	succeeds(t)(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}))
+	succeeds(t)(b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}))
 	set("clone", "replicas=3", "replicas=1")
 	wantWeak("replicas=1")
-	succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "parent"}))
+	succeeds(t)(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "parent"}))
 	noError(t, health.NewReplicaAudit(s.monitor).Run(ctx, s.cat.State()))
 	wantWeak("replicas=1")
-	succeeds(t)(b.Flatten(ctx, &atollv1.FlattenRequest{Name: "clone"}))
+	succeeds(t)(b.Versions.Flatten(ctx, &atollv1.FlattenRequest{Name: "clone"}))
 	awaitHealthy(t, s)
 
-	succeeds(t)(b.Rename(ctx, &atollv1.RenameRequest{From: "clone", To: "parent"}))
-	succeeds(t)(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}))
+	succeeds(t)(b.Names.Rename(ctx, &atollv1.RenameRequest{From: "clone", To: "parent"}))
+	succeeds(t)(b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}))
 	set("parent", "ec=2+1", "")
 	noError(t, health.NewReplicaAudit(s.monitor).Run(ctx, s.cat.State()))
 	wantWeak("ec=2+1")

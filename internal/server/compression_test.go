@@ -29,7 +29,7 @@ func TestCompressedFileSystem(t *testing.T) {
 func testCompressedFileSystem(t *testing.T) {
 	c, ctx := newClassCluster(t, 3, 0, "--repair-after", "1h"), t.Context()
 	coldAfter := durationpb.New(virtualtest.Limit(5*time.Second, 30*time.Second))
-	succeeds(t)(c.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fs", Kind: "fs", Compress: true, ColdAfter: coldAfter}))
+	succeeds(t)(c.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "fs", Kind: "fs", Compress: true, ColdAfter: coldAfter}))
 	var text []byte
 	for i := 0; len(text) < 6<<20; i++ {
 		text = fmt.Appendf(text, "line %d of a log that says much the same each time\n", i)
@@ -75,11 +75,11 @@ func testCompressionRefusals(t *testing.T) {
 	create(t, s, "v", "")
 	set := func(r *atollv1.SetSettingsRequest) error {
 		r.Name = "v"
-		return errorOf(s.control.SetSettings(ctx, r))
+		return errorOf(s.control.Volumes.SetSettings(ctx, r))
 	}
 	create := func(r *atollv1.CreateVolumeRequest) error {
 		r.Name, r.Compress = "new", true
-		return errorOf(s.control.CreateVolume(ctx, r))
+		return errorOf(s.control.Volumes.CreateVolume(ctx, r))
 	}
 	hour := durationpb.New(time.Hour)
 	want(t, create(&atollv1.CreateVolumeRequest{Kind: "db"}), atoll.ErrInvalid)
@@ -91,11 +91,11 @@ func testCompressionRefusals(t *testing.T) {
 	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(true), ColdAfter: hour}))
 	want(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=1"}), atoll.ErrInvalid)
 	noError(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=2"}))
-	if v, err := s.control.Volume(ctx, "v", false); err != nil || !v.Compress || v.ColdAfter.AsDuration() != time.Hour {
+	if v, err := s.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "v"}); err != nil || !v.Compress || v.ColdAfter.AsDuration() != time.Hour {
 		t.Errorf("another redundancy has changed the setting: %v, %v", v, err)
 	}
 	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(false)}))
-	if v, err := s.control.Volume(ctx, "v", false); err != nil || v.Compress || v.ColdAfter != nil || v.Compression != nil {
+	if v, err := s.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "v"}); err != nil || v.Compress || v.ColdAfter != nil || v.Compression != nil {
 		t.Errorf("after turning it off: %v, %v", v, err)
 	}
 }

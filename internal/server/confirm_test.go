@@ -51,7 +51,7 @@ func TestScheduleAsksBeforeItDeletes(t *testing.T) {
 		awaitVersions(1, 2, 3)
 
 		wantLoss(t, errorOf(c.Versions.SetSchedule(ctx, to("every=120h:1"))), "permanently delete 2 versions", "docs@1 of ")
-		if v, err := s.control.Volume(ctx, "docs", false); err != nil || v.Schedule != "every=120h:60" {
+		if v, err := s.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "docs"}); err != nil || v.Schedule != "every=120h:60" {
 			t.Errorf("after the refusal: %v, %v", v, err)
 		}
 		must(c.Versions.SetSchedule(api.Confirmed(ctx), to("every=60h:1")))

@@ -29,7 +29,7 @@ func testAddDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	add := func(path string) (*atollv1.Node, error) {
-		return s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path})
+		return s.control.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path})
 	}
 	for _, bad := range []string{"", "relative", filepath.Join(disk, "none"), home, filepath.Join(home, "letter.txt")} {
 		if n, err := add(bad); !errors.Is(err, atoll.ErrInvalid) {
@@ -42,7 +42,7 @@ func testAddDisk(t *testing.T) {
 	if len(warnings) != 2 || !strings.Contains(warnings[0], "host other") || !strings.Contains(warnings[1], "may not be mounted") {
 		t.Errorf("a directory beside a node, for another host's node: %q", warnings)
 	}
-	r, err := s.control.ListReplacementWarnings(t.Context(), &atollv1.ListReplacementWarningsRequest{Id: 1, Path: "/proc"})
+	r, err := s.control.Cluster.ListReplacementWarnings(t.Context(), &atollv1.ListReplacementWarningsRequest{Id: 1, Path: "/proc"})
 	if err != nil || len(r.Warnings) != 0 {
 		t.Errorf("a file system of its own, on the right host: %v, %v", r, err)
 	}

@@ -95,17 +95,17 @@ func testStartWithRemovedDisks(t *testing.T) {
 	s := start(t, cfg, Options{})
 	added := []string{testDir(t), testDir(t)}
 	for _, path := range added {
-		if _, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path}); err != nil {
+		if _, err := s.control.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, id := range []uint32{3, 5} {
-		if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: id, State: "draining", Remove: true}); err != nil {
+		if _, err := s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: id, State: "draining", Remove: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// A drain that is asked for again still ends in removal.
-	_, _ = s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "draining"}) // It may be removed already.
+	_, _ = s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "draining"}) // It may be removed already.
 	eventually(t, "both disks are released", func() bool { return len(s.disks.List()) == 3 && slices.Equal(s.home.AddedDisks(), added[:1]) })
 	mustStop(t, s)
 
@@ -129,11 +129,11 @@ func testStartWithoutTheReplacedDisk(t *testing.T) {
 	data := filepath.Join(dir, "data")
 	s := start(t, testConfig(t, data, "--disk", filepath.Join(dir, "a")), Options{})
 	for range 3 { // With fewer, the leader may make a copyset that cannot spare the first node.
-		if _, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
+		if _, err := s.control.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: 2, Remove: true}); err != nil {
+	if _, err := s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: 2, Remove: true}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the old disk is released", func() bool { return len(s.disks.List()) == 3 })

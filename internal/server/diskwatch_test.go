@@ -97,7 +97,7 @@ func testVanishedDiskIsReplacedOnRequest(t *testing.T) {
 	s := start(t, cfg, Options{})
 	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(cfg.Disks[2]) == nil }) // The node creates files meanwhile.
 	eventually(t, "node 3 is down", func() bool { return !nodeIsUp(s, 3) })
-	if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); err != nil {
+	if _, err := s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); err != nil {
 		t.Fatal(err)
 	}
 	mustStop(t, s)
@@ -107,7 +107,7 @@ func testVanishedDiskIsReplacedOnRequest(t *testing.T) {
 
 	s = start(t, cfg, Options{})
 	wantUntouched(t, cfg.Disks[2])
-	n, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: cfg.Disks[2]})
+	n, err := s.control.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: cfg.Disks[2]})
 	if err != nil || n.Id != 4 || len(s.disks.Missing()) != 0 || len(s.home.AddedDisks()) != 0 {
 		t.Fatalf("node %v, error %v, missing %v, added %v", n, err, s.disks.Missing(), s.home.AddedDisks())
 	}
@@ -132,7 +132,7 @@ func testMissingDiskWithoutHistoryStaysUnformatted(t *testing.T) {
 	}
 	s = start(t, cfg, Options{})
 	eventually(t, "the node is removed", func() bool {
-		_, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: uint32(lost), State: "removed"})
+		_, err := s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: uint32(lost), State: "removed"})
 		return err == nil
 	})
 	mustStop(t, s)

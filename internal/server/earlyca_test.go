@@ -69,7 +69,7 @@ func TestCAThatIsNotValidYet(t *testing.T) {
 	if !named() {
 		t.Error("doctor does not name the CA")
 	}
-	succeeds(t)(servers[0].control.ReplaceAuthority(t.Context(), &atollv1.ReplaceAuthorityRequest{After: durationpb.New(0)}))
+	succeeds(t)(servers[0].control.Members.ReplaceAuthority(t.Context(), &atollv1.ReplaceAuthorityRequest{After: durationpb.New(0)}))
 	for _, s := range servers {
 		eventually(t, "etcd runs with the new CA alone", func() bool {
 			trusted, err := os.ReadFile(s.home.Path(member.KeysDir, "ca.crt"))

@@ -22,7 +22,6 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/naming"
-	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -83,7 +82,7 @@ func createMarked(t *testing.T, s *Server, prefix, redundancy string) marked {
 		m.texts[prefix+what] = marker(prefix + what)
 	}
 	for kind, size := range map[string]int64{"volume": 16 << 20, "fs": 0, "db": 0} {
-		_, err := s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: prefix + kind, Kind: kind, SizeBytes: size, Redundancy: redundancy})
+		_, err := s.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: prefix + kind, Kind: kind, SizeBytes: size, Redundancy: redundancy})
 		noError(t, err)
 	}
 	dev := open(t, s, prefix+"volume")
@@ -163,25 +162,25 @@ func TestEncryptedDisksTellNothing(t *testing.T) {
 		args = append(args, "--disk", filepath.Join(storeDir, "disks", fmt.Sprint(i)))
 	}
 	store := start(t, testConfig(t, storeDir, args...), Options{Faults: true})
-	eventually(t, "nodes up", func() bool { return s.control.ActiveNodes() == 4 })
+	eventually(t, "nodes up", func() bool { return s.control.Manage.Policies.ActiveNodes() == 4 })
 	plain := createMarked(t, s, "plain-", "replicas=2")
 	mustStop(t, s)
 
 	cfg.Key.File = keyFile
 	s = start(t, cfg, Options{})
-	eventually(t, "nodes up", func() bool { st, err := s.control.Status(ctx); return err == nil && st.NodesUp == 4 })
+	eventually(t, "nodes up", func() bool { st, err := s.control.Cluster.GetStatus(ctx, nil); return err == nil && st.NodesUp == 4 })
 	secret := createMarked(t, s, "secret-", "ec=2+1")
 	for _, name := range secret.names() {
 		encodeAll(t, s, name)
 	}
-	_, err := s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining"})
+	_, err := s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining"})
 	noError(t, err)
 	eventually(t, "node 1 is replaced", func() bool {
 		n, moves := memberOf(s, 1)
 		return n == 0 && moves == 0
 	})
 	secret.verify(t, s)
-	if _, err := store.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20}); !errors.Is(err, crypt.ErrKey) {
+	if _, err := store.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20}); !errors.Is(err, crypt.ErrKey) {
 		t.Errorf("create at a server without the key: %v", err)
 	}
 
@@ -198,7 +197,7 @@ func TestEncryptedDisksTellNothing(t *testing.T) {
 		}
 	}
 	var backup bytes.Buffer
-	noError(t, s.control.BackupCluster(ctx, &backup))
+	noError(t, s.membership.WriteBackup(ctx, &backup))
 	mustStop(t, s)
 	mustStop(t, store)
 	noError(t, os.WriteFile(filepath.Join(dir, "backup"), backup.Bytes(), 0o600))
@@ -212,16 +211,16 @@ func TestEncryptedDisksTellNothing(t *testing.T) {
 
 func encryptMedium(t *testing.T, s *Server, name string) {
 	t.Helper()
-	task, err := s.control.EncryptVolume(t.Context(), &atollv1.EncryptVolumeRequest{Name: name})
+	task, err := s.control.Keys.EncryptVolume(t.Context(), &atollv1.EncryptVolumeRequest{Name: name})
 	noError(t, err)
 	eventually(t, name+" is encrypted", func() bool {
 		r, err := client(t, s).Tasks.GetTask(t.Context(), &atollv1.GetTaskRequest{Id: task.Id})
-		if noError(t, err); r.State == service.TaskFailed {
+		if noError(t, err); r.State == api.TaskFailed {
 			t.Fatal(r.Error)
 		}
-		return r.State == service.TaskDone
+		return r.State == api.TaskDone
 	})
-	if v, err := s.control.Volume(t.Context(), name, false); err != nil || v.Encryption != api.EncryptionOn {
+	if v, err := s.control.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: name}); err != nil || v.Encryption != api.EncryptionOn {
 		t.Fatalf("%s: encryption %q, %v", name, v.GetEncryption(), err)
 	}
 }
@@ -229,7 +228,7 @@ func encryptMedium(t *testing.T, s *Server, name string) {
 func wantEncryption(t *testing.T, s *Server, state string, plaintext int32) {
 	t.Helper()
 	eventually(t, "encryption is "+state, func() bool {
-		st, err := s.control.Status(t.Context())
+		st, err := s.control.Cluster.GetStatus(t.Context(), nil)
 		return err == nil && st.Encryption.GetState() == state && st.Encryption.PlaintextMedia == plaintext
 	})
 }
@@ -247,17 +246,17 @@ func TestEncryptionLifeCycle(t *testing.T) {
 		return testConfig(t, testDir(t), "--disk-limit", "256M", "--roles", roles, "--join", cfg.Listen, "--token", token(t, first, 0))
 	}
 	second := start(t, join("node,gateway"), Options{})
-	eventually(t, "nodes up", func() bool { return second.control.ActiveNodes() == 3 })
+	eventually(t, "nodes up", func() bool { return second.control.Manage.Policies.ActiveNodes() == 3 })
 	before := createMarked(t, second, "before-", "")
 	var backup bytes.Buffer
-	noError(t, first.control.BackupCluster(ctx, &backup))
+	noError(t, first.membership.WriteBackup(ctx, &backup))
 	wantEncryption(t, first, api.EncryptionOff, 3)
 
 	mustStop(t, second)
 	second.cfg.Key.Command = "cat " + secondKeys
 	second = start(t, second.cfg, Options{})
 	wantEncryption(t, first, api.EncryptionPending, 3)
-	if _, err := second.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "early", SizeBytes: 1 << 20}); !errors.Is(err, crypt.ErrKey) {
+	if _, err := second.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "early", SizeBytes: 1 << 20}); !errors.Is(err, crypt.ErrKey) {
 		t.Errorf("create while a server lacks the key: %v", err)
 	}
 	mustStop(t, first)
@@ -265,7 +264,7 @@ func TestEncryptionLifeCycle(t *testing.T) {
 	first = start(t, cfg, Options{})
 	wantEncryption(t, second, api.EncryptionOn, 3)
 	eventually(t, "both servers and the nodes are there", func() bool {
-		st, err := first.control.Status(ctx)
+		st, err := first.control.Cluster.GetStatus(ctx, nil)
 		return err == nil && st.NodesUp == 3 && len(st.Processes) == 2 && second.session().Valid()
 	})
 	for _, name := range before.names() {
@@ -278,7 +277,7 @@ func TestEncryptionLifeCycle(t *testing.T) {
 	refusedKey(t, *joining, crypt.Source{File: writeKeys(t, filepath.Join(keys, "wrong"), "wrong")}, "old")
 
 	rotate := func() (*atollv1.RotateKeyResponse, error) {
-		return first.control.RotateKey(ctx, &atollv1.RotateKeyRequest{})
+		return first.control.Keys.RotateKey(ctx, &atollv1.RotateKeyRequest{})
 	}
 	want(t, errorOf(rotate()), atoll.ErrInvalid) // There is no new key.
 	writeKeys(t, firstKeys, "new", "old")
@@ -298,7 +297,10 @@ func TestEncryptionLifeCycle(t *testing.T) {
 	second.cfg.Key = joining.Key
 	second = start(t, second.cfg, Options{})
 	third := start(t, joining, Options{})
-	eventually(t, "nodes up", func() bool { st, err := second.control.Status(ctx); return err == nil && st.NodesUp == 3 })
+	eventually(t, "nodes up", func() bool {
+		st, err := second.control.Cluster.GetStatus(ctx, nil)
+		return err == nil && st.NodesUp == 3
+	})
 	mustStop(t, third)
 	mustStop(t, first)
 	again := testConfig(t, testDir(t), "--roles", "controller,gateway", "--key-file", firstKeys)

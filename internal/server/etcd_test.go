@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -91,7 +92,7 @@ func TestNoSpaceAlarmIsCleared(t *testing.T) {
 			fillEtcd(t, s.membership.Etcd())
 			resume()
 			eventually(t, "the volume is removed", func() bool {
-				_, err := s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true})
+				_, err := s.control.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true})
 				return err == nil
 			})
 			eventually(t, "the status shows a small etcd without alarms", func() bool {
@@ -110,7 +111,7 @@ func TestUserCannotFillCatalog(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--redis", "none"), Options{etcdQuota: 32 << 20})
 	ctx, b := t.Context(), s.control
 	add := func(name, owner string, description int) error {
-		_, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Owner: owner, SizeBytes: 1 << 20, Description: strings.Repeat("x", description)})
+		_, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Owner: owner, SizeBytes: 1 << 20, Description: strings.Repeat("x", description)})
 		return err
 	}
 	if err := add("big", "eve", 1<<20); !errors.Is(err, atoll.ErrTooLarge) {
@@ -122,7 +123,7 @@ func TestUserCannotFillCatalog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err := b.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "v0", Properties: map[string]string{"description": strings.Repeat("x", 1<<20)}})
+	_, err := b.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "v0", Properties: map[string]string{"description": strings.Repeat("x", 1<<20)}})
 	if !errors.Is(err, atoll.ErrTooLarge) {
 		t.Fatalf("set a description of 1 MiB: %v", err)
 	}
@@ -134,7 +135,7 @@ func TestUserCannotFillCatalog(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range n / 2 {
-		if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("v", i), Now: true}); err != nil {
+		if _, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("v", i), Now: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -152,10 +153,10 @@ func TestConcurrentChangesOfOneDirectory(t *testing.T) {
 		callers = 2000
 	}
 	create(t, first, "base", "writethrough")
-	if _, err := first.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"base"}}); err != nil {
+	if _, err := first.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"base"}}); err != nil {
 		t.Fatal(err)
 	}
-	all := func(what string, want int, call func(b *control, i int) error) {
+	all := func(what string, want int, call func(b *service.API, i int) error) {
 		t.Helper()
 		var wg sync.WaitGroup
 		errs := make([]error, callers)
@@ -183,26 +184,26 @@ func TestConcurrentChangesOfOneDirectory(t *testing.T) {
 			t.Fatalf("%s: %d media with distinct numbers, want %d", what, len(numbers), want)
 		}
 	}
-	all("create", callers, func(b *control, i int) error {
-		_, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: fmt.Sprint("a/b/v", i), SizeBytes: 1 << 20})
+	all("create", callers, func(b *service.API, i int) error {
+		_, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: fmt.Sprint("a/b/v", i), SizeBytes: 1 << 20})
 		return err
 	})
-	all("clone", 2*callers, func(b *control, i int) error {
+	all("clone", 2*callers, func(b *service.API, i int) error {
 		source := "base@1"
 		if i%10 == 0 {
 			source = "base" // This makes a version, which changes the parent's head.
 		}
-		_, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: source, Name: fmt.Sprint("a/b/c", i)})
+		_, err := b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: source, Name: fmt.Sprint("a/b/c", i)})
 		return err
 	})
-	all("rename", 2*callers, func(b *control, i int) error {
-		_, err := b.Rename(ctx, &atollv1.RenameRequest{From: fmt.Sprint("a/b/v", i), To: fmt.Sprint("a/b/w", i)})
+	all("rename", 2*callers, func(b *service.API, i int) error {
+		_, err := b.Names.Rename(ctx, &atollv1.RenameRequest{From: fmt.Sprint("a/b/v", i), To: fmt.Sprint("a/b/w", i)})
 		return err
 	})
-	all("remove", 0, func(b *control, i int) error {
-		_, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("a/b/w", i)})
+	all("remove", 0, func(b *service.API, i int) error {
+		_, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("a/b/w", i)})
 		if err == nil {
-			_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("a/b/c", i), Now: true})
+			_, err = b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("a/b/c", i), Now: true})
 		}
 		return err
 	})

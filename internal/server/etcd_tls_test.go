@@ -38,7 +38,7 @@ func TestExternalEtcdWithTLS(t *testing.T) {
 	s := start(t, config(), Options{})
 	create(t, s, "disk", "writethrough")
 	var backup bytes.Buffer
-	if err := s.control.BackupCluster(ctx, &backup); err != nil {
+	if err := s.membership.WriteBackup(ctx, &backup); err != nil {
 		t.Fatal(err)
 	}
 

@@ -35,12 +35,12 @@ func newContested(t *testing.T, s *Server, kind catalog.MediumKind) contested {
 	if kind == catalog.KindVolume {
 		r.SizeBytes = 1 << 20
 	}
-	ok(s.control.CreateVolume(ctx, r))
+	ok(s.control.Volumes.CreateVolume(ctx, r))
 	rec, err := naming.Find(ctx, s.cat, r.Name)
 	ok(rec, err)
 	m := contested{t, s, rec}
 	ok(m.access("new"))
-	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{r.Name}, Name: "new"}))
+	ok(s.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{r.Name}, Name: "new"}))
 	ok(m.access("old"))
 	t.Cleanup(func() { s.volumes.CloseID(ctx, rec.ID) })
 	return m
@@ -134,7 +134,7 @@ func inSteps(step func(int) error, write func() error) error {
 
 func (m contested) importVolume(step func(int) error) error {
 	ctx := m.Context()
-	r, err := m.s.control.BeginImport(ctx, &atollv1.BeginImportRequest{Name: m.rec.Name})
+	r, err := m.s.control.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: m.rec.Name})
 	if err != nil {
 		return err
 	}
@@ -147,10 +147,10 @@ func (m contested) importVolume(step func(int) error) error {
 		return dev.Write(ctx, nil, wordBlock("new"), 0, true)
 	})
 	if err != nil {
-		_, aborting := m.s.control.AbortImport(ctx, &atollv1.AbortImportRequest{Medium: m.rec.Name, ImportId: r.ImportId})
+		_, aborting := m.s.control.Versions.AbortImport(ctx, &atollv1.AbortImportRequest{Medium: m.rec.Name, ImportId: r.ImportId})
 		return errors.Join(err, aborting)
 	}
-	_, err = m.s.control.CommitImport(ctx, &atollv1.CommitImportRequest{Medium: m.rec.Name, ImportId: r.ImportId})
+	_, err = m.s.control.Versions.CommitImport(ctx, &atollv1.CommitImportRequest{Medium: m.rec.Name, ImportId: r.ImportId})
 	return err
 }
 
@@ -229,7 +229,7 @@ func (m contested) refusesOthers(holder string) {
 	ops := exclusiveOps(m.rec.Kind)
 	ops["client"] = func(m contested, _ func(int) error) error { return errorOf(m.access("")) }
 	ops["restore"] = func(m contested, _ func(int) error) error {
-		return errorOf(m.s.control.RestoreVersion(m.Context(), &atollv1.RestoreVersionRequest{Name: m.rec.Name + "@new"}))
+		return errorOf(m.s.control.Versions.RestoreVersion(m.Context(), &atollv1.RestoreVersionRequest{Name: m.rec.Name + "@new"}))
 	}
 	for name, op := range ops {
 		if slices.Contains(allowed[holder], name) {

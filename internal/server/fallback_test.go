@@ -32,7 +32,7 @@ func (r *damageRig) rest(name string) atoll.SegmentID {
 }
 
 func (r *damageRig) salvage(name string, dryRun bool) (losses string, err error) {
-	done, err := r.control.SalvageVolume(r.t.Context(), &atollv1.SalvageVolumeRequest{Name: name, DryRun: dryRun})
+	done, err := r.control.Volumes.SalvageVolume(r.t.Context(), &atollv1.SalvageVolumeRequest{Name: name, DryRun: dryRun})
 	return strings.Join(done.GetLosses(), "\n"), err
 }
 
@@ -40,7 +40,7 @@ func (r *damageRig) salvage(name string, dryRun bool) (losses string, err error)
 func (r *damageRig) mustFallBack(name string) {
 	r.t.Helper()
 	for _, dryRun := range []bool{true, false} {
-		want(r.t, errorOf(r.control.Volume(r.t.Context(), name, true)), atoll.ErrCorrupt)
+		want(r.t, errorOf(r.control.Volumes.GetVolume(r.t.Context(), &atollv1.GetVolumeRequest{Name: name, Open: true})), atoll.ErrCorrupt)
 		losses, err := r.salvage(name, dryRun)
 		if err != nil || !strings.Contains(losses, "its newest manifest") {
 			r.t.Fatalf("salvage %s: %q, %v", name, losses, err)
@@ -85,7 +85,7 @@ func TestFallBackToEarlierManifest(t *testing.T) {
 func TestFallBackOverDeletedVersion(t *testing.T) {
 	runWithDamage(t, func(t *testing.T, r *damageRig) {
 		remove := func(name string, left int) {
-			succeeds(t)(r.control.DeleteVersion(t.Context(), &atollv1.DeleteVersionRequest{Name: name}))
+			succeeds(t)(r.control.Versions.DeleteVersion(t.Context(), &atollv1.DeleteVersionRequest{Name: name}))
 			o, release := clienttest.Hold(t, r.Server, "disk")
 			defer release()
 			eventually(t, name+" goes", func() bool { return len(o.Volume().Versions()) == left })
@@ -96,7 +96,7 @@ func TestFallBackOverDeletedVersion(t *testing.T) {
 		r.write("disk", 1, 2)
 		remove("disk@nightly", 0)
 		r.version("disk", "nightly")
-		succeeds(t)(r.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "disk@nightly", Name: "clone"}))
+		succeeds(t)(r.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "disk@nightly", Name: "clone"}))
 		r.write("disk", 0, 3)
 		newest := r.close("disk").Manifest.Seg
 		r.whileStopped(func() { r.remove(newest) })
@@ -151,7 +151,7 @@ func TestNoFallBackBeforeFlatten(t *testing.T) {
 		create(t, r.Server, "disk", "writethrough")
 		r.write("disk", 0, 1)
 		r.version("disk", "a")
-		succeeds(t)(r.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "disk@a", Name: "clone"}))
+		succeeds(t)(r.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "disk@a", Name: "clone"}))
 		r.write("clone", 1, 2)
 		r.checkpoint("clone")
 		r.close("clone")

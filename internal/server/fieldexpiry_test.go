@@ -21,7 +21,7 @@ func testVersionKeepsFieldExpiry(t *testing.T) {
 	defer mustStop(t, s)
 	c := dialRedis(t, s)
 	c.want(":1", "HSETEX h EXAT 9999999999 FIELDS 1 a 2")
-	if _, err := s.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := s.control.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	c.want(":1", "DEL h")

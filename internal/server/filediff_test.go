@@ -32,7 +32,7 @@ func testFileDiff(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	must(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
 	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, "photos")
 	must(nil, err)
 	defer stay.Leave()

@@ -33,7 +33,7 @@ func testRecoverVolume(t *testing.T) {
 		node  atoll.NodeID
 		fault string
 	}{{1, "kill"}, {2, "kill"}, {2, "revive"}} {
-		if _, err := b.Inject(ctx, step.node, step.fault, 0); err != nil {
+		if _, err := b.Demo.Inject(ctx, &atollv1.InjectRequest{Node: uint32(step.node), Fault: step.fault}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -52,11 +52,11 @@ func testRecoverVolume(t *testing.T) {
 	eventually(t, "the refusal", func() bool { err = try(); return strings.Contains(api.Hint(err), "atoll volume recover disk1") })
 	want(t, err, atoll.ErrUnavailable)
 	doctor := func() bool {
-		found, err := b.Diagnose(ctx)
+		found, err := b.Cluster.Diagnose(ctx, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return slices.ContainsFunc(found, func(f *atollv1.Finding) bool {
+		return slices.ContainsFunc(found.Findings, func(f *atollv1.Finding) bool {
 			return f.Level == "fail" && strings.Contains(f.Fix, "atoll volume recover disk1")
 		})
 	}
@@ -67,7 +67,7 @@ func testRecoverVolume(t *testing.T) {
 	tried := make(chan error, 1)
 	go func() { tried <- try() }()
 	time.Sleep(10 * time.Millisecond)
-	_, err = b.RecoverVolume(ctx, &atollv1.RecoverVolumeRequest{Name: "disk1"})
+	_, err = b.Volumes.RecoverVolume(ctx, &atollv1.RecoverVolumeRequest{Name: "disk1"})
 	if <-tried; err != nil {
 		t.Fatal(err)
 	}

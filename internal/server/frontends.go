@@ -34,7 +34,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder,
 		Kernel: s.opts.Machine.Kernel, Hostname: s.opts.Machine.Hostname,
 	})
-	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Healthy: func() error { return s.control.Healthy() }})
+	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Healthy: s.healthy})
 	return []frontend.Frontend{
 		s.nbd,
 		s.redis,
@@ -60,7 +60,7 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 	listeners := listen.NewSet(listen.Options{Net: s.self.Net, Members: s.members, TLS: listen.AllowTLS12(s.home.Identity.OpenTLS()), MaxConnections: s.cfg.MaxConnections, Memory: s.memory, Log: s.log})
 	s.onStop(listeners.Close)
 	s.env = &frontend.Env{
-		Router: s.router, Auth: s.logins, Listen: listeners, Memory: s.memory, Control: frontend.NewControl(s.control), Media: s.volumes, Catalog: s.cat,
+		Router: s.router, Auth: s.logins, Listen: listeners, Memory: s.memory, Control: s.control.Control, Media: s.volumes, Catalog: s.cat,
 		Events: s.events, Identity: s.home.Identity, Session: s.session, Route: func(m api.Mount) { s.routes = append(s.routes, m) },
 		Gateway: s.cfg.has("gateway"), Version: s.opts.Version, Group: &s.wg, Log: s.log, Registry: s.reg,
 	}

@@ -115,7 +115,7 @@ func testNoFreeInodes(t *testing.T) {
 	for i := range 3 { // This leaves garbage.
 		put(t, dev, 0, 4<<20, byte('a'+i))
 	}
-	succeeds(t)(f.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	succeeds(t)(f.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
 	for _, fault := range f.faults {
 		fault.Inject(host.Rule{Ops: host.OpCreate, Err: atoll.ErrNoSpace})
 	}

@@ -47,7 +47,7 @@ func (x team) grant(path, access string) {
 
 func (x team) create(kind, name, owner string) {
 	x.t.Helper()
-	succeeds(x.t)(x.s.control.CreateVolume(x.t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: kind, Owner: owner}))
+	succeeds(x.t)(x.s.control.Volumes.CreateVolume(x.t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: kind, Owner: owner}))
 }
 
 // wantTree checks all that Bob finds from the top, each as PATH:ACCESS.
@@ -83,20 +83,20 @@ func TestGrantsAreNotInherited(t *testing.T) {
 		ctx, ok, root := t.Context(), succeeds(t), x.s.control
 		x.create("db", "hers/foreign", "open")
 		x.grant("disk", "write")
-		ok(root.Rename(ctx, &atollv1.RenameRequest{From: "disk", To: "hers/moved"}))
+		ok(root.Names.Rename(ctx, &atollv1.RenameRequest{From: "disk", To: "hers/moved"}))
 		x.create("db", "disk", "alice")
-		ok(root.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"hers/moved"}}))
-		ok(root.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "hers/moved@1", Name: "clone"}))
+		ok(root.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"hers/moved"}}))
+		ok(root.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "hers/moved@1", Name: "clone"}))
 		x.wantTree("hers: hers/moved:write")
-		ok(root.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "hers/moved"}))
+		ok(root.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "hers/moved"}))
 		x.wantTree("")
-		ok(root.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "hers/moved"}))
+		ok(root.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "hers/moved"}))
 		x.grant("hers", "read")
-		want(t, errorOf(root.RemoveDirectory(ctx, &atollv1.RemoveDirectoryRequest{Path: "hers"})), atoll.ErrBusy)
+		want(t, errorOf(root.Names.RemoveDirectory(ctx, &atollv1.RemoveDirectoryRequest{Path: "hers"})), atoll.ErrBusy)
 		x.wantTree("hers:read hers/disk:read hers/moved:write")
 		for _, owner := range []string{"open", "alice"} {
-			ok(root.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "hers", Owner: owner}))
-			ok(root.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "hers/moved", Owner: owner}))
+			ok(root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "hers", Owner: owner}))
+			ok(root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "hers/moved", Owner: owner}))
 			x.wantTree("")
 		}
 
@@ -109,8 +109,8 @@ func TestGrantsAreNotInherited(t *testing.T) {
 
 		for _, user := range []string{"bob", "alice"} {
 			x.grant("hers", "read")
-			ok(root.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: user}))
-			ok(root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: user[:1], Adopt: true}))
+			ok(root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: user}))
+			ok(root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: user, Password: user[:1], Adopt: true}))
 			x.wantTree("")
 		}
 	})
@@ -124,7 +124,7 @@ func TestGrantRefusals(t *testing.T) {
 			{"disk", "alice", "read"}: atoll.ErrInvalid, {"disk", "carol", "read"}: atoll.ErrInvalid,
 			{"disk", "nobody", "read"}: atoll.ErrNotExist, {"missing", "bob", "read"}: atoll.ErrNotExist,
 		} {
-			want(t, errorOf(root.SetGrant(ctx, &atollv1.SetGrantRequest{Path: r[0], User: r[1], Access: r[2]})), kind)
+			want(t, errorOf(root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: r[0], User: r[1], Access: r[2]})), kind)
 		}
 		x.create("fs", "site", "alice")
 		x.create("fs", "his", "bob")
@@ -134,7 +134,7 @@ func TestGrantRefusals(t *testing.T) {
 		x.grant("site", "write")
 		x.wantStatus(403, "bob", "PATCH", files.Address("site", "")+"?trash&days=1", "Destination", files.Address("his", "x"))
 
-		ok(root.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "open", Access: "read"}))
+		ok(root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "site", User: "open", Access: "read"}))
 		list, err := x.bob.Names.ListGrants(ctx, &atollv1.ListGrantsRequest{})
 		if len(list.GetGrants()) != 1 {
 			t.Errorf("Bob sees the grants %v, %v", list, err)
@@ -145,9 +145,9 @@ func TestGrantRefusals(t *testing.T) {
 		for i := range 99 {
 			noError(t, x.s.cat.SetGrant(ctx, bob, catalog.Grant{Directory: fmt.Sprint(i), Owner: "alice"}))
 		}
-		want(t, errorOf(root.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "disk", User: "bob", Access: "read"})), atoll.ErrTooLarge)
+		want(t, errorOf(root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "disk", User: "bob", Access: "read"})), atoll.ErrTooLarge)
 		x.grant("site", "read")
-		ok(root.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "site", Now: true}))
+		ok(root.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "site", Now: true}))
 		x.grant("disk", "read")
 
 		begun, err := x.alice.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk"})
@@ -155,7 +155,7 @@ func TestGrantRefusals(t *testing.T) {
 		versions, err := x.bob.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk", All: true})
 		noError(t, err)
 		seen := fmt.Sprint(versions) + fmt.Sprint(x.bob.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "disk"})) +
-			fmt.Sprint(x.bob.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: "disk"})) + fmt.Sprint(root.ListTasks(ctx, &atollv1.ListTasksRequest{}))
+			fmt.Sprint(x.bob.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: "disk"})) + fmt.Sprint(root.Tasks.ListTasks(ctx, &atollv1.ListTasksRequest{}))
 		if strings.Contains(seen, begun.ImportId) {
 			t.Errorf("a reader or a viewer sees the import's ID, with which it could write: %s", seen)
 		}
@@ -244,10 +244,10 @@ func TestConnectionsFollowGrants(t *testing.T) {
 func TestViewer(t *testing.T) {
 	withTeam(t, func(t *testing.T, x team) {
 		ctx, root := t.Context(), x.s.control
-		succeeds(t)(root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "vera", Password: "v", Viewer: true}))
-		want(t, errorOf(root.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "vera", Admin: new(true)})), atoll.ErrInvalid)
-		want(t, errorOf(root.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "disk", User: "vera", Access: "read"})), atoll.ErrInvalid)
-		want(t, errorOf(root.CreateAccessKey(ctx, &atollv1.CreateAccessKeyRequest{User: "vera"})), atoll.ErrDenied)
+		succeeds(t)(root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "vera", Password: "v", Viewer: true}))
+		want(t, errorOf(root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "vera", Admin: new(true)})), atoll.ErrInvalid)
+		want(t, errorOf(root.Names.SetGrant(ctx, &atollv1.SetGrantRequest{Path: "disk", User: "vera", Access: "read"})), atoll.ErrInvalid)
+		want(t, errorOf(root.S3.CreateAccessKey(ctx, &atollv1.CreateAccessKeyRequest{User: "vera"})), atoll.ErrDenied)
 		x.wantViewersCalls("Diagnose GetCapacity GetHistory GetLoad GetStatus Join ListEvents ListNodes ListTasks ListUsers ParseQuantity")
 
 		x.grant("disk", "write")
@@ -272,7 +272,7 @@ func TestViewer(t *testing.T) {
 
 		// Not even a medium that has the viewer's name as its owner can be reached.
 		x.create("fs", "left", "vera")
-		succeeds(t)(root.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "disk", Owner: "vera"}))
+		succeeds(t)(root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "disk", Owner: "vera"}))
 		x.wantStatus(403, "vera", "GET", files.Address("left", ""))
 		x.wantStatus(403, "vera", "POST", api.CodePath)
 		want(t, errorOf(dialNBDUntilCleanup(t, "nbds://"+x.s.NBDAddr()+"/disk", showing(t, x.s, "vera"))), atoll.ErrDenied)
@@ -296,7 +296,7 @@ func (x team) wantViewersCalls(want string) {
 		for j := range methods.Len() {
 			request, err := protoregistry.GlobalTypes.FindMessageByName(methods.Get(j).Input().FullName())
 			noError(x.t, err)
-			err = x.s.control.Authorize(x.t.Context(), api.Caller{Name: "vera", Viewer: true}, request.New().Interface())
+			err = x.s.control.Gate.Authorize(x.t.Context(), api.Caller{Name: "vera", Viewer: true}, request.New().Interface())
 			if !errors.Is(err, atoll.ErrDenied) {
 				allowed = append(allowed, string(methods.Get(j).Name()))
 			}

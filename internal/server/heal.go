@@ -24,7 +24,7 @@ func (s *Server) startHealer(_, _ context.Context) error {
 	})
 	s.disks.SetHealer(h)
 	s.onStop(h.Close)
-	s.onStop(s.control.StartLogRetries())
+	s.onStop(s.control.Manage.Records.StartLogRetries())
 	return nil
 }
 

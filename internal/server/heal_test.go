@@ -154,10 +154,10 @@ func testLostNodeIsReplaced(t *testing.T) {
 	if before == 0 || s.cat.State().Nodes[3].Report.Segments == 0 {
 		eventually(t, "in use", func() bool { return s.cat.State().Nodes[3].Report.Segments > 0 })
 	}
-	if _, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); !errors.Is(err, atoll.ErrBusy) {
+	if _, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("removal of a node in use: %v", err)
 	}
-	if _, err := b.Inject(t.Context(), 3, "kill", 0); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 3, Fault: "kill"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "replaced", func() bool {
@@ -186,7 +186,7 @@ func testLostNodeIsReplaced(t *testing.T) {
 		return n == 0 && moves == 0
 	})
 	stop()
-	if n, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); err != nil || n.State != "removed" {
+	if n, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); err != nil || n.State != "removed" {
 		t.Errorf("removal of a node that was replaced: %v, %v", n, err)
 	}
 	verifyAll(t, s)
@@ -207,7 +207,7 @@ func testDrain(t *testing.T) {
 	defer mustStop(t, s)
 	b := s.control
 	stop := loaded(t, s)
-	if _, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 2, State: "draining"}); err != nil {
+	if _, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 2, State: "draining"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "drained", func() bool {
@@ -222,7 +222,7 @@ func testDrain(t *testing.T) {
 	verifyAll(t, s)
 	checkAll(t, s, "busy", "still")
 	wholeCopies(t, s, 3)
-	if _, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 2, State: "active"}); err != nil {
+	if _, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 2, State: "active"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "in use again", func() bool {
@@ -231,12 +231,12 @@ func testDrain(t *testing.T) {
 	})
 	// Two nodes are too few for copysets of three.
 	for _, id := range []uint32{1, 2} {
-		if _, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: id, State: "draining"}); err != nil {
+		if _, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: id, State: "draining"}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	eventually(t, "told", func() bool {
-		_, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "draining"})
+		_, err := b.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "draining"})
 		return errors.Is(err, atoll.ErrUnavailable)
 	})
 }
@@ -269,7 +269,7 @@ func testBalance(t *testing.T) {
 		t.Fatal(err)
 	}
 	export.Release(dev)
-	if _, _, err := b.AddNode(t.Context()); err != nil {
+	if _, err := b.Demo.AddNode(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "uneven", func() bool { low, high := useRange(s); return high-low > 0.07 })

@@ -104,7 +104,7 @@ func testReplicasRise(t *testing.T, lone bool) {
 	dev := open(t, first, "open")
 	fill(t, dev, 8, true)
 	if lone {
-		if _, err := first.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "lone", SizeBytes: 64 << 20, Replicas: 1}); err != nil {
+		if _, err := first.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "lone", SizeBytes: 64 << 20, Replicas: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -118,7 +118,8 @@ func testReplicasRise(t *testing.T, lone bool) {
 
 	var list []*atollv1.Volume
 	eventually(t, "the primary answers in time with its figures", func() bool {
-		list, _ = second.control.Media(t.Context(), "", "", 10)
+		page, _ := second.control.Volumes.ListVolumes(t.Context(), &atollv1.ListVolumesRequest{Limit: 10})
+		list = page.GetVolumes()
 		return slices.ContainsFunc(list, func(v *atollv1.Volume) bool { return v.Name == "open" && v.MappedBytes != nil })
 	})
 	for _, v := range list {
@@ -237,7 +238,7 @@ func testDamageIsShown(t *testing.T) {
 	create(t, s, "secret", "writethrough")
 	writeAndClose(t, s, "secret")
 	check := func() *atollv1.GetStatusResponse {
-		if _, err := s.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "secret", ReadAll: true}); err != nil {
+		if _, err := s.control.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "secret", ReadAll: true}); err != nil {
 			t.Fatal(err)
 		}
 		return statusOf(t, s)
@@ -296,7 +297,8 @@ func TestStatusWithoutQuorum(t *testing.T) {
 	if !st.Stale || st.Health != "critical" || st.Problems[0].Code != "catalog-no-quorum" {
 		t.Errorf("status: %v", st)
 	}
-	found, err := second.control.Diagnose(t.Context())
+	diagnosis, err := second.control.Cluster.Diagnose(t.Context(), nil)
+	found := diagnosis.GetFindings()
 	if err != nil || len(found) < 2 || found[1].Level != "fail" || !strings.Contains(found[1].Fix, "start the controllers") {
 		t.Errorf("doctor: %v, %v", found, err)
 	}

@@ -17,15 +17,12 @@ import (
 
 // serveAPI opens the control API.
 func (s *Server) serveAPI(context.Context, context.Context) error {
-	b := s.control
-	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
+	o := api.Options{Services: s.control.Services, Faults: s.opts.Faults, Logins: s.logins, Rights: s.control.Gate, Auditor: s.control.Auditor,
+		Monitor: s.monitor, Healthy: s.healthy, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, listen.PolicyFor(s.cfg.PrivateMetrics, s.cfg.Listen))}
 	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.TokenGrant
 	o.SignOn = s.signOn
 	o.TLS = listen.PolicyFor(listen.LoginUnlessTrusted, s.cfg.Listen).TLS
-	if s.opts.Faults {
-		o.Demo = b
-	}
 	tcp, unix := api.NewHandlers(o)
 	listings := api.NewListings(s.memory.Share(budget.HTTP))
 	tcp, unix = listings.Handler(tcp), listings.Handler(unix)

@@ -32,7 +32,7 @@ func testIdleMediaOnDeadDisk(t *testing.T) {
 	s = start(t, cfg, Options{Faults: true})
 	defer mustStop(t, s)
 	awaitHealthy(t, s)
-	if _, err := s.control.Inject(t.Context(), 2, "kill", 0); err != nil {
+	if _, err := s.control.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 2, Fault: "kill"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "node 2 is down", func() bool { return !nodeIsUp(s, 2) })

@@ -49,7 +49,7 @@ func (r *importRig) medium(mark string, kind byte, fill func(cur string)) (mid, 
 	export = text(r.c.MMExport(r.sid, mid, text(r.c.MMBackup(r.sid, mid, "")), "1"))
 	ok(r.c.MMDelVers(r.sid, mid, "2"))
 	ok(r.c.MMDelVers(r.sid, mid, "cur"))
-	ok(r.sessions.control.MoveVolume(r.t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: r.primary.APIAddr(), Force: true}))
+	ok(r.sessions.control.Volumes.MoveVolume(r.t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: r.primary.APIAddr(), Force: true}))
 	return mid, name, export
 }
 

@@ -46,8 +46,10 @@ func testInsight(t *testing.T) {
 		}
 		c.start(t, i, token1...)
 	}
-	eventually(t, "three nodes", func() bool { return c.servers[0].control.ActiveNodes() == 3 && c.servers[1].control.ActiveNodes() == 3 })
-	succeeds(t)(c.servers[0].control.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ann", Password: "a long password", Strict: true}))
+	eventually(t, "three nodes", func() bool {
+		return c.servers[0].control.Manage.Policies.ActiveNodes() == 3 && c.servers[1].control.Manage.Policies.ActiveNodes() == 3
+	})
+	succeeds(t)(c.servers[0].control.Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ann", Password: "a long password", Strict: true}))
 	t.Run("versions hold space", c.capacity)
 	t.Run("keys", c.keys)
 	t.Run("clients", c.clients)
@@ -73,7 +75,7 @@ func (c *insight) capacity(t *testing.T) {
 	create(t, primary, "disk", "writethrough")
 	dev := open(t, primary, "disk")
 	fill(t, dev, 32, true)
-	ok(primary.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}}))
+	ok(primary.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}}))
 	fill(t, dev, 16, true) // Now only the version has the former 1 MiB, on three nodes.
 	export.Release(dev)
 	rec, err := naming.FindVolume(ctx, primary.cat, "disk")
@@ -81,22 +83,22 @@ func (c *insight) capacity(t *testing.T) {
 	eventually(t, "closed", func() bool { return primary.volumes.CloseID(ctx, rec.ID) })
 	closed := time.Now()
 	eventually(t, "the space of the version", func() bool {
-		r, err := c.servers[2].control.GetCapacity(ctx, nil)
+		r, err := c.servers[2].control.Insight.GetCapacity(ctx, nil)
 		if err != nil || r.UsedBytes+r.VersionBytes+r.ReclaimableBytes+r.ReservedBytes+r.FreeBytes != r.TotalBytes {
 			t.Fatalf("capacity: %v, %v", r, err)
 		}
 		if r.VersionBytes < 3<<20 && time.Since(closed) > 5*time.Second { // A stalled catalog has missed the report at the close.
-			_, _ = primary.control.Volume(ctx, "disk", true)
+			_, _ = primary.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "disk", Open: true})
 		}
 		return r.VersionBytes >= 3<<20 && r.VersionBytes < 4<<20
 	})
-	ok(primary.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk@1", Name: "clone"}))
+	ok(primary.control.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk@1", Name: "clone"}))
 }
 
 func (c *insight) keys(t *testing.T) {
 	ctx, ok, redis := t.Context(), succeeds(t), dialRedis(t, c.servers[1])
 	redis.want("+OK", `SET "\xff\x00" old`)
-	ok(c.servers[0].control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"db0"}}))
+	ok(c.servers[0].control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"db0"}}))
 	redis.want("+OK", `MSET "\xff\x00" new more 1`)
 	for i, s := range c.servers {
 		for name, want := range map[string]string{"db0": "2 new", "db0@cur": "2 new", "db0@1": "1 old", "db0@last": "1 old"} {
@@ -110,8 +112,8 @@ func (c *insight) keys(t *testing.T) {
 			}
 		}
 	}
-	want(t, errorOf(c.servers[2].control.ListKeys(ctx, &atollv1.ListKeysRequest{Name: "disk"})), atoll.ErrInvalid)
-	want(t, errorOf(c.servers[2].control.ListKeys(ctx, &atollv1.ListKeysRequest{Name: "db0@9"})), atoll.ErrNotExist)
+	want(t, errorOf(c.servers[2].control.Insight.ListKeys(ctx, &atollv1.ListKeysRequest{Name: "disk"})), atoll.ErrInvalid)
+	want(t, errorOf(c.servers[2].control.Insight.ListKeys(ctx, &atollv1.ListKeysRequest{Name: "db0@9"})), atoll.ErrNotExist)
 }
 
 // wantClients waits until a server lists just these clients of a medium.
@@ -134,7 +136,7 @@ func wantClients(t *testing.T, at *api.Client, medium string, want ...string) {
 // A client counts once, at the server that it is connected to.
 func (c *insight) clients(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
-	ok(c.servers[0].control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "anns", Kind: "db", Owner: "ann"}))
+	ok(c.servers[0].control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "anns", Kind: "db", Owner: "ann"}))
 	for _, i := range []int{1, 2} {
 		redis := dialRedis(t, c.servers[i])
 		redis.want("+OK", "SELECT anns")
@@ -172,7 +174,7 @@ func (c *insight) rights(t *testing.T) {
 func wantHealth(t *testing.T, at *Server, medium, health string, tolerates int32) (r *atollv1.GetMediumHealthResponse) {
 	t.Helper()
 	eventually(t, medium+" is "+health, func() bool {
-		r, _ = at.control.GetMediumHealth(t.Context(), &atollv1.GetMediumHealthRequest{Name: medium})
+		r, _ = at.control.Insight.GetMediumHealth(t.Context(), &atollv1.GetMediumHealthRequest{Name: medium})
 		return r.GetHealth() == health && r.GetTolerates() == tolerates
 	})
 	return r
@@ -180,7 +182,7 @@ func wantHealth(t *testing.T, at *Server, medium, health string, tolerates int32
 
 // recorded adds up a server's history.
 func recorded(ctx context.Context, s *Server) (written, writes, commands, files int64) {
-	r, _ := s.control.GetHistory(ctx, &atollv1.GetHistoryRequest{})
+	r, _ := s.control.Insight.GetHistory(ctx, &atollv1.GetHistoryRequest{})
 	for _, p := range r.GetPoints() {
 		written, writes, commands, files = written+p.WrittenBytes, writes+p.Writes.GetCount(), commands+p.Commands.GetCount(), files+p.Files.GetCount()
 	}
@@ -196,7 +198,7 @@ func (c *insight) lossOfAServer(t *testing.T) {
 	if r := wantHealth(t, first, "clone", "healthy", 2); len(r.Nodes) != 3 || r.Nodes[0].Inherited == 0 {
 		t.Errorf("replicas of the clone: %v", r.Nodes)
 	}
-	ok(first.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	ok(first.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
 	opened, err := c.servers[1].volumes.OpenEngineByName(ctx, catalog.KindFS, "files")
 	ok(nil, err)
 	files := opened.Engine.(*fs.FS).Attach(fs.ClientOptions{})

@@ -3,19 +3,23 @@ package server
 import (
 	"net/http"
 
-	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/server/frontend"
 	nbdfront "github.com/atollstore/atoll/internal/server/frontend/nbd"
 	"github.com/atollstore/atoll/internal/server/maintenance"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // The methods in this file let the tests of a part observe a running server and inject faults.
 
 // Control returns the control API below its transport.
-func (s *Server) Control() api.Backend { return s.control }
+func (s *Server) Control() *service.API { return s.control }
+
+// Membership returns the server's place in the cluster.
+func (s *Server) Membership() *member.Membership { return s.membership }
 
 // Env returns what the server offers its frontends.
 func (s *Server) Env() *frontend.Env { return s.env }

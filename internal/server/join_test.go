@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -77,7 +79,7 @@ func TestJoinNode(t *testing.T) {
 	dev := open(t, second, "disk1")
 	fill(t, dev, 20, false)
 	export.Release(dev)
-	c, err := second.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
+	c, err := second.control.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
 	if err != nil || c.CheckedBytes < 2*20<<16 || len(c.Problems)+len(c.Unchecked) > 0 {
 		t.Errorf("check: %v %v", c, err)
 	}
@@ -190,7 +192,7 @@ func testTokens(t *testing.T) {
 	if err := join("A1nonsense"); !errors.Is(err, atoll.ErrInvalid) && !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("nonsense: %v", err)
 	}
-	if _, _, err := s.control.CreateToken(t.Context(), 48*time.Hour); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := s.control.Cluster.CreateToken(t.Context(), &atollv1.CreateTokenRequest{Ttl: durationpb.New(48 * time.Hour)}); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("two days: %v", err)
 	}
 }

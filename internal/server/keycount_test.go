@@ -37,9 +37,9 @@ func testKeyCountOutlastsOpening(t *testing.T) {
 		}
 	}
 	wantCount("the first writes", 2)
-	ok(s.control.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "db0", Properties: map[string]string{"description": "new"}}))
+	ok(s.control.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "db0", Properties: map[string]string{"description": "new"}}))
 	wantCount("a change of a setting", 2)
-	ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "db0", To: "db1"}))
+	ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "db0", To: "db1"}))
 	wantCount("a rename", 2)
 	for _, step := range []struct {
 		command string

@@ -69,7 +69,7 @@ func (s *Server) catchUpKeys(ctx context.Context) error {
 	if err != nil || s.keys.Require(e.Needed()...) == nil {
 		return err
 	}
-	_, err = s.control.ReloadKeys(ctx, nil)
+	_, err = s.control.Keys.ReloadKeys(ctx, nil)
 	if missing := s.keys.Require(e.Needed()...); missing != nil {
 		s.log.Error("the cluster key was rotated meanwhile; restart this server with the new key", "err", cmp.Or(err, missing))
 		return nil

@@ -67,7 +67,7 @@ func testDatabaseVersions(t *testing.T) {
 	dir := testDir(t)
 	s := start(t, testConfig(t, dir), Options{})
 	b, ctx := s.control, t.Context()
-	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
+	if _, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
@@ -77,7 +77,7 @@ func testDatabaseVersions(t *testing.T) {
 		}
 	})
 	for range 5 {
-		if _, err := b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"todo"}}); err != nil {
+		if _, err := b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"todo"}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -90,14 +90,14 @@ func testDatabaseVersions(t *testing.T) {
 		}
 		last = n
 	}
-	if _, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "todo@5", Name: "copy"}); err != nil {
+	if _, err := b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "todo@5", Name: "copy"}); err != nil {
 		t.Fatal(err)
 	}
 	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindDB, "todo")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@5"}); err != nil {
+	if _, err := b.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@5"}); err != nil {
 		t.Fatal(err)
 	}
 	<-stay.Ended
@@ -120,7 +120,7 @@ func testDatabaseVersions(t *testing.T) {
 	defer mustStop(t, s)
 	check()
 	for _, name := range []string{"todo", "copy"} {
-		r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := s.control.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("check %s: %v %v", name, err, r.GetProblems())
 		}
@@ -136,29 +136,29 @@ func testKindRefusals(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()
-	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
+	if _, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x", Kind: "queue"}); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x", Kind: "queue"}); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a kind that there is not: %v", err)
 	}
 	if _, _, err := openExport(ctx, s, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database over NBD: %v", err)
 	}
-	if _, err := b.ResizeVolume(ctx, "todo", 1<<20, true); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := b.Volumes.ResizeVolume(ctx, &atollv1.ResizeVolumeRequest{Name: "todo", SizeBytes: 1 << 20, Shrink: true}); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("resize of a database: %v", err)
 	}
 	if _, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database as a file system: %v", err)
 	}
-	_, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@nope"})
+	_, err := b.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@nope"})
 	if !errors.Is(err, atoll.ErrNotExist) || !strings.Contains(err.Error(), `database "todo"`) {
 		t.Errorf("restore of a database to a version that there is not: %v", err)
 	}
-	if all, err := b.Media(ctx, "", "", 10); err != nil || len(all) != 0 {
+	if all, err := b.Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{Limit: 10}); err != nil || len(all.Volumes) != 0 {
 		t.Errorf("volumes: %v %v", all, err)
 	}
-	if all, err := b.Media(ctx, "db", "", 10); err != nil || len(all) != 1 || all[0].Kind != "db" {
+	if all, err := b.Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{Kind: "db", Limit: 10}); err != nil || len(all.Volumes) != 1 || all.Volumes[0].Kind != "db" {
 		t.Errorf("databases: %v %v", all, err)
 	}
 }
@@ -175,7 +175,7 @@ func testDatabaseDiff(t *testing.T) {
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()
 	create(t, s, "disk1", "")
-	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
+	if _, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
 	backup(t, client(t, s), "empty", "todo", "disk1")
@@ -208,14 +208,17 @@ func testDatabaseDiff(t *testing.T) {
 		{"empty", "disk1", "", 0, atoll.ErrInvalid},
 	} {
 		told := 0
-		err := b.Diff(ctx, &atollv1.DiffRequest{Name: c.to, From: c.from, Keys: true}, func(r *atollv1.DiffResponse) error {
-			for _, k := range r.Keys {
+		in, err := client(t, s).Versions.Diff(ctx, &atollv1.DiffRequest{Name: c.to, From: c.from, Keys: true})
+		for err == nil && in.Receive() {
+			for _, k := range in.Msg().Keys {
 				if told++; k.Was+" "+k.Is != c.change {
-					return fmt.Errorf("told %v", k)
+					t.Fatalf("%+v: told %v", c, k)
 				}
 			}
-			return nil
-		})
+		}
+		if err == nil {
+			err = errors.Join(in.Err(), in.Close())
+		}
 		if told != c.n || !errors.Is(err, c.err) {
 			t.Errorf("%+v: %d keys, %v", c, told, err)
 		}

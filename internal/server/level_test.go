@@ -53,7 +53,7 @@ func testRollingUpgrade(t *testing.T) {
 	first = start(t, first.cfg, Options{level: newer})
 	defer mustStop(t, first)
 	finalize := func(dryRun bool) (*atollv1.FinalizeUpgradeResponse, error) {
-		return first.control.FinalizeUpgrade(t.Context(), &atollv1.FinalizeUpgradeRequest{DryRun: dryRun})
+		return first.control.Cluster.FinalizeUpgrade(t.Context(), &atollv1.FinalizeUpgradeRequest{DryRun: dryRun})
 	}
 	if _, err := finalize(false); !errors.Is(err, atoll.ErrVersion) || !strings.Contains(api.Hint(err), "not running") || !listsProblem(first, "upgrade-unfinished") {
 		t.Fatalf("with an old server that is stopped: %v; %v", err, first.monitor.Health())

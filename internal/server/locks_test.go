@@ -36,14 +36,14 @@ func createLocked(t *testing.T, s *Server, name string, length time.Duration) at
 	t.Helper()
 	id := createWithByte(t, s, name, 7)
 	backup(t, client(t, s), "gold", name)
-	succeeds(t)(s.control.UpdateVersion(t.Context(), lockRequest(name+"@gold", length)))
+	succeeds(t)(s.control.Versions.UpdateVersion(t.Context(), lockRequest(name+"@gold", length)))
 	return id
 }
 
 // remoteAdmin returns a client that has an administrator's password, and reaches the server over the network.
 func remoteAdmin(t *testing.T, s *Server) *api.Client {
 	t.Helper()
-	succeeds(t)(s.control.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "admin", Password: "a long password", Admin: true}))
+	succeeds(t)(s.control.Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "admin", Password: "a long password", Admin: true}))
 	c, err := virtualtest.NewAPIClient(s.APIAddr(), api.Credential{User: "admin", Password: "a long password"}, nil)
 	noError(t, err)
 	t.Cleanup(c.Close)
@@ -170,9 +170,9 @@ func testLockEnds(t *testing.T) {
 	const length = 30 * time.Second
 	createLocked(t, s, "v", length)
 	trashed := createLocked(t, s, "trashed", length)
-	must(b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "trashed", Expires: timestamppb.Now()}))
+	must(b.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "trashed", Expires: timestamppb.Now()}))
 	eventually(t, "status has the space", func() bool {
-		st, err := b.Status(ctx)
+		st, err := b.Cluster.GetStatus(ctx, nil)
 		return err == nil && st.LockedMedia == 2 && st.LockedBytes > 0
 	})
 	o, release := clienttest.Hold(t, s, "v")
@@ -188,7 +188,9 @@ func testLockEnds(t *testing.T) {
 	release()
 
 	wall.set(hundredDays)
-	deleteVersion := func() error { return errorOf(b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "v@gold"})) }
+	deleteVersion := func() error {
+		return errorOf(b.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "v@gold"}))
+	}
 	expire := func() catalog.MediumState {
 		var expiry maintenance.TrashExpiry
 		for day := range 3 {
@@ -203,7 +205,7 @@ func testLockEnds(t *testing.T) {
 	}
 	time.Sleep(length)
 	must(nil, deleteVersion())
-	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true}))
+	must(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true}))
 	if expire() == catalog.MediumTrashed {
 		t.Error("the medium stays in the trash after its lock")
 	}
@@ -219,12 +221,12 @@ func testLockLimits(t *testing.T) {
 	s, ctx, must := start(t, testConfig(t, testDir(t)), Options{}), t.Context(), succeeds(t)
 	create(t, s, "v", "")
 	forged := map[string]string{medium.PropLock: "2000-01-01T00:00:00Z 2200-01-01T00:00:00Z"}
-	must(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"v"}, Properties: forged}))
+	must(s.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"v"}, Properties: forged}))
 	lock := func(length time.Duration) error {
-		return errorOf(s.control.UpdateVersion(ctx, lockRequest("v@1", length)))
+		return errorOf(s.control.Versions.UpdateVersion(ctx, lockRequest("v@1", length)))
 	}
 	schedule := func(length time.Duration) error {
-		return errorOf(s.control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "daily=1", Lock: durationpb.New(length)}))
+		return errorOf(s.control.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "daily=1", Lock: durationpb.New(length)}))
 	}
 	setCap := func(c *api.Client, value string) error {
 		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: "max-lock", Value: value}))
@@ -307,7 +309,7 @@ func testRefusedDeletionKeepsLocks(t *testing.T) {
 	defer mustStop(t, s)
 	local, ctx, must := client(t, s), t.Context(), succeeds(t)
 	id := createLocked(t, s, "v", time.Hour)
-	must(s.control.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: "v@gold", Protected: new(true)}))
+	must(s.control.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: "v@gold", Protected: new(true)}))
 	wantRefusal := func(remove func() error) {
 		t.Helper()
 		eventually(t, "the protection refuses it", func() bool { // The search for lost data clears a defect without a real loss.
@@ -338,18 +340,18 @@ func testRestoredScheduleLocksNothing(t *testing.T) {
 	defer mustStop(t, s)
 	b, ctx, must := s.control, t.Context(), succeeds(t)
 	createWithByte(t, s, "v", 7)
-	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "every=1m:9", Lock: durationpb.New(14 * 24 * time.Hour)}))
+	must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "v", Schedule: "every=1m:9", Lock: durationpb.New(14 * 24 * time.Hour)}))
 	copyToVault(t, s, "v")
-	started, err := b.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: "drill"})
+	started, err := b.Remotes.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: "drill"})
 	must(nil, err)
 	if notes := strings.Join(started.Notes, "\n"); !strings.Contains(notes, "atoll schedule drill --lock 336h") {
 		t.Errorf("the notes are %q", notes)
 	}
 	eventually(t, "the schedule has made a version", func() bool {
-		list, _ := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "drill"})
-		return slices.ContainsFunc(list.GetVersions(), func(v *atollv1.Version) bool { return v.Properties[maintenance.PropMadeBy] != "" })
+		list, _ := b.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "drill"})
+		return slices.ContainsFunc(list.GetVersions(), func(v *atollv1.Version) bool { return v.Properties[medium.PropMadeBy] != "" })
 	})
-	if drill, err := b.Volume(ctx, "drill", false); err != nil || drill.ScheduleLock != nil || drill.LockedUntil != nil {
+	if drill, err := b.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "drill"}); err != nil || drill.ScheduleLock != nil || drill.LockedUntil != nil {
 		t.Errorf("the restored volume is %v, %v", drill, err)
 	}
 }
@@ -385,13 +387,13 @@ func testLockOutlastsAMetadataRestore(t *testing.T) {
 	createWithByte(t, s, "known", 7)
 	backup(t, client(t, s), "gold", "known")
 	saved := backUp(t, s)
-	must(s.control.UpdateVersion(ctx, lockRequest("known@gold", time.Hour)))
+	must(s.control.Versions.UpdateVersion(ctx, lockRequest("known@gold", time.Hour)))
 	createLocked(t, s, "new", time.Hour)
 	s = r.restoreTo(s, cfg, saved)
-	must(s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
+	must(s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	for _, name := range []string{"known", "new"} {
-		wantLocked(t, errorOf(s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true})))
-		wantLocked(t, errorOf(s.control.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name + "@gold"})))
+		wantLocked(t, errorOf(s.control.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true})))
+		wantLocked(t, errorOf(s.control.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name + "@gold"})))
 		wantFirstByte(t, s, name+"@gold", 7)
 	}
 }
@@ -410,7 +412,7 @@ func testScheduleLocksAndSkips(t *testing.T) {
 	defer mustStop(t, s)
 	b, ctx, must := s.control, t.Context(), succeeds(t)
 	versions := func(name string) []*atollv1.Version {
-		list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: name})
+		list, err := b.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: name})
 		must(nil, err)
 		return list.Versions
 	}
@@ -428,14 +430,14 @@ func testScheduleLocksAndSkips(t *testing.T) {
 	for _, name := range []string{"always", "locking", "volume"} {
 		create(t, s, name, "")
 	}
-	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "always", Schedule: "every=1m:9"}))
-	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "locking", Schedule: "every=1m:9", Lock: durationpb.New(150 * time.Second)}))
-	must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "locking", Schedule: "every=1m:1"})) // The lock stays set.
+	must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "always", Schedule: "every=1m:9"}))
+	must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "locking", Schedule: "every=1m:9", Lock: durationpb.New(150 * time.Second)}))
+	must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "locking", Schedule: "every=1m:1"})) // The lock stays set.
 	for _, name := range []string{"volume", "fs", "db"} {
 		if name != "volume" {
-			must(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: name}))
+			must(b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: name}))
 		}
-		must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: "every=1m:9", SkipUnchanged: new(true), Lock: durationpb.New(time.Minute)}))
+		must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: "every=1m:9", SkipUnchanged: new(true), Lock: durationpb.New(time.Minute)}))
 	}
 	time.Sleep(4 * time.Minute)
 	wantCounts("5 3 1 1 1")
@@ -455,7 +457,7 @@ func testScheduleLocksAndSkips(t *testing.T) {
 	must(files.At(client(t, s).Do, "fs").SetTrash(ctx, 2))
 	time.Sleep(time.Minute)
 	wantCounts("8 3 2 3 2")
-	if off, err := b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "volume"}); err != nil || off.Lock != nil || off.SkipUnchanged {
+	if off, err := b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "volume"}); err != nil || off.Lock != nil || off.SkipUnchanged {
 		t.Errorf("without a schedule: %v, %v", off, err)
 	}
 }
@@ -482,5 +484,5 @@ func testLockOutlastsAKeyRotation(t *testing.T) {
 	s = start(t, s.cfg, Options{})
 	defer mustStop(t, s)
 	wantFirstByte(t, s, "v@gold", 7)
-	wantLocked(t, errorOf(s.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "v", Now: true})))
+	wantLocked(t, errorOf(s.control.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "v", Now: true})))
 }

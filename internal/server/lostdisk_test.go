@@ -18,7 +18,7 @@ import (
 func killNodes(t *testing.T, s *Server, ids ...atoll.NodeID) {
 	t.Helper()
 	for _, id := range ids {
-		succeeds(t)(s.control.Inject(t.Context(), id, "kill", 0))
+		succeeds(t)(s.control.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id), Fault: "kill"}))
 	}
 	eventually(t, "the nodes are down", func() bool {
 		return !slices.ContainsFunc(ids, func(id atoll.NodeID) bool { return nodeIsUp(s, id) })
@@ -34,12 +34,12 @@ func TestDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 
 func testDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 	s, ctx := codedServer(t, 5), t.Context()
-	succeeds(t)(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
+	succeeds(t)(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
 	succeeds(t)(s.cat.EnsureCopyset(ctx, []atoll.NodeID{1}))
 	succeeds(t)(s.cat.EnsureCopyset(ctx, []atoll.NodeID{2}))
 	killNodes(t, s, 1, 2)
-	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "removed"}))
-	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 2, State: "draining", Remove: true}))
+	succeeds(t)(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "removed"}))
+	succeeds(t)(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: 2, State: "draining", Remove: true}))
 	awaitHealthy(t, s)
 }
 
@@ -59,10 +59,10 @@ func testReplaceInSmallCluster(t *testing.T) {
 			dev := open(t, s, "v")
 			defer export.Release(dev)
 			noise(t, dev, 1, 1)
-			added, err := s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true})
+			added, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true})
 			noError(t, err)
 			time.Sleep(5 * time.Second)
-			succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: added.Id, Remove: true}))
+			succeeds(t)(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: added.Id, Remove: true}))
 			eventually(t, "the old node is removed", func() bool { return s.cat.State().Nodes[1].State == catalog.NodeRemoved })
 			eventually(t, "the new node has the data", func() bool {
 				n := s.cat.State().Nodes[atoll.NodeID(added.Id)]
@@ -86,10 +86,10 @@ func testReplaceTwoOfThreeDisks(t *testing.T) {
 	create(t, s, "v", "")
 	killNodes(t, s, 2, 3)
 	for _, dir := range dirs {
-		succeeds(t)(s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true}))
+		succeeds(t)(s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true}))
 	}
 	for _, id := range []uint32{2, 3} {
-		succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "draining", Heir: id + 2, Remove: true}))
+		succeeds(t)(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "draining", Heir: id + 2, Remove: true}))
 	}
 	awaitHealthy(t, s)
 }
@@ -107,15 +107,15 @@ func testDisksDeclaredLost(t *testing.T) {
 			s, ctx := codedServer(t, 6), t.Context()
 			b := s.control
 			create(t, s, "unused", "")
-			succeeds(t)(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 64 << 20, Redundancy: redundancy}))
+			succeeds(t)(b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 64 << 20, Redundancy: redundancy}))
 			dead := writeAndLocate(t, s, "v")
-			succeeds(t)(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "v", Name: "clone"}))
+			succeeds(t)(b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "v", Name: "clone"}))
 			remove := func(id atoll.NodeID, lost bool) error {
-				return errorOf(b.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(id), State: "removed", Lost: lost}))
+				return errorOf(b.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(id), State: "removed", Lost: lost}))
 			}
 			wantLosses := func(want string) {
 				t.Helper()
-				r, err := b.ListLosses(ctx, &atollv1.ListLossesRequest{Node: uint32(dead[0])})
+				r, err := b.Cluster.ListLosses(ctx, &atollv1.ListLossesRequest{Node: uint32(dead[0])})
 				var got []string
 				for _, l := range r.GetLosses() {
 					got = append(got, l.Name+" "+l.State)
@@ -132,20 +132,20 @@ func testDisksDeclaredLost(t *testing.T) {
 			}
 			awaitLoss(t, s, `"v" has lost data`, `"atoll rm --now v"`)
 			eventually(t, "a check reports the loss", func() bool {
-				r, err := b.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "v", ReadAll: true})
+				r, err := b.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "v", ReadAll: true})
 				return strings.Contains(fmt.Sprint(r.GetProblems(), err), `"v" has lost data`)
 			})
-			trashed, err := b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "v"})
+			trashed, err := b.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "v"})
 			noError(t, err)
 			awaitLoss(t, s, "while it is in the trash", "atoll trash rm "+trashed.Id)
-			succeeds(t)(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: trashed.Id}))
+			succeeds(t)(b.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: trashed.Id}))
 			awaitLoss(t, s, "while it has clones", "flatten the clones")
-			succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone"}))
+			succeeds(t)(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone"}))
 			wantLosses("clone trashed, v detached")
 			if st := statusOf(t, s); st.Health != "critical" || !strings.Contains(fmt.Sprint(st.Causes), "--dry-run") {
 				t.Errorf("%s: %v", st.Health, st.Causes)
 			}
-			succeeds(t)(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
+			succeeds(t)(b.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
 			eventually(t, "the deletions end", func() bool {
 				left, err := s.cat.Deleting(ctx, 0, 1)
 				return err == nil && len(left) == 0
@@ -180,12 +180,12 @@ func TestTentativeSegmentIsNoLoss(t *testing.T) {
 
 		wantLosses := func(want int) {
 			t.Helper()
-			r, err := s.control.ListLosses(ctx, &atollv1.ListLossesRequest{Node: 1})
+			r, err := s.control.Cluster.ListLosses(ctx, &atollv1.ListLossesRequest{Node: 1})
 			is(t, want)(len(r.GetLosses()), err)
 		}
 		wantLosses(1) // After a restore, the nodes could know better than the catalog.
 		for _, id := range pair.Nodes {
-			succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(id), State: "removed", Lost: true}))
+			succeeds(t)(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(id), State: "removed", Lost: true}))
 		}
 		wantLosses(0)
 		awaitVolume(t, s, "v", 2)

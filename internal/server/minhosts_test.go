@@ -36,7 +36,7 @@ func testMinReplicasCountsHosts(t *testing.T) {
 	cfg := storageConfig(t, first, "--host", "b")
 	second := start(t, cfg, Options{})
 	eventually(t, "status says that writes need both hosts", func() bool { return strings.Contains(statusOf(t, first).Availability, "servers a and b") })
-	_, err := first.control.StartMaintenance(ctx, &atollv1.StartMaintenanceRequest{Host: "b", Duration: durationpb.New(time.Hour), DryRun: true})
+	_, err := first.control.Hosts.StartMaintenance(ctx, &atollv1.StartMaintenanceRequest{Host: "b", Duration: durationpb.New(time.Hour), DryRun: true})
 	if err == nil || !strings.Contains(err.Error(), "min-replicas") {
 		t.Errorf("the maintenance of b: %v", err)
 	}
@@ -44,7 +44,7 @@ func testMinReplicasCountsHosts(t *testing.T) {
 	eventually(t, "status says that writes wait", func() bool { return strings.Contains(statusOf(t, first).Availability, "writes wait") })
 	listed, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "volume"})
 	is(t, "critical")(listed.GetHealth(), err)
-	detailed, err := first.control.GetMediumHealth(ctx, &atollv1.GetMediumHealthRequest{Name: "volume"})
+	detailed, err := first.control.Insight.GetMediumHealth(ctx, &atollv1.GetMediumHealthRequest{Name: "volume"})
 	is(t, "critical")(detailed.GetHealth(), err)
 	media.waitsUntil("b", func() { start(t, cfg, Options{}) })
 }

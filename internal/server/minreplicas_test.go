@@ -212,8 +212,8 @@ func testGroupsWithMediumBelowMinimum(t *testing.T) {
 			t.Errorf("the error does not name the medium: %v", err)
 		}
 	}
-	must(first.control.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
-	must(first.control.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "yearly=1"}))
+	must(first.control.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(first.control.Remotes.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "yearly=1"}))
 	eventually(t, "the rule has run", func() bool { return strings.Contains(first.cat.State().RemoteRules["all"].State.Error, "is left out") })
 	_, wait = media.write("b")
 	wait()
@@ -221,7 +221,7 @@ func testGroupsWithMediumBelowMinimum(t *testing.T) {
 		t.Errorf("the snapshots, the rule and the writes took %v", took)
 	}
 	eventually(t, "the others are copied as a group", func() bool {
-		list, _ := first.control.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, _ := first.control.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		copies := list.GetCopies()
 		return len(copies) == 3 && !slices.ContainsFunc(copies, func(c *atollv1.Copy) bool { return c.Group == "" || c.Group != copies[0].Group })
 	})

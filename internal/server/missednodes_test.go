@@ -69,9 +69,9 @@ func testMissedNodesKeepNewerData(t *testing.T) {
 	for id := range uint32(3) {
 		late = append(late, testDir(t)+"/disk")
 		clienttest.NoError(t, os.Mkdir(late[id], 0o700))
-		heir, err := s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: late[id], Standby: true})
+		heir, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: late[id], Standby: true})
 		ok(nil, err)
-		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining", Heir: heir.Id}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining", Heir: heir.Id}))
 	}
 	drainFirstNodes(t, s)
 	write(2)
@@ -90,7 +90,7 @@ func testMissedNodesKeepNewerData(t *testing.T) {
 	cfg.EvictAfter = time.Second
 	s = r.start(cfg)
 	awaitReconciled(t, s)
-	ok(s.control.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
+	ok(s.control.Cluster.ResumeDeletion(ctx, &atollv1.ResumeDeletionRequest{}))
 	h, release := clienttest.Hold(t, s, "disk")
 	for range 520 { // The segment table forgets a run of 512 dropped segments, and any of these numbers is then a leftover.
 		write(3)
@@ -120,9 +120,9 @@ func testMissedNodesKeepNewerData(t *testing.T) {
 
 	for i, disk := range late { // The operator discards the newer data.
 		clienttest.NoError(t, errors.Join(os.RemoveAll(disk), os.Mkdir(disk, 0o700)))
-		heir, err := s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: disk, Standby: true})
+		heir, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: disk, Standby: true})
 		ok(nil, err)
-		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(4 + i), State: "draining", Heir: heir.Id, Remove: true}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(4 + i), State: "draining", Heir: heir.Id, Remove: true}))
 	}
 	eventually(t, "the nodes are replaced", func() bool {
 		return s.cat.State().Nodes[6].State == catalog.NodeRemoved && s.monitor.Health().Grade == controller.Healthy

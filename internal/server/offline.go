@@ -57,7 +57,7 @@ func CheckOffline(ctx context.Context, cfg *Config, o Options, names []string, r
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		r, err := s.control.Check(ctx, m, readAll)
+		r, err := s.control.Checker.Check(ctx, m, readAll)
 		each(m.Name, r, err)
 		s.volumes.CloseID(ctx, m.ID)
 	}

@@ -40,13 +40,13 @@ func testRawPages(t *testing.T) {
 	}
 	recs := map[string]catalog.Medium{}
 	for _, name := range []string{"source", "existing"} {
-		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
+		ok(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
 		ok(nil, visit(name, func(c *fs.Client) error { _, err := c.Make(fs.Root, name, fs.Make{}); return err }))
 		rec, err := naming.Find(ctx, s.cat, name)
 		ok(rec, err)
 		recs[name] = rec
 	}
-	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"source"}}))
+	ok(s.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"source"}}))
 	pages, err := ingest.ReadPages(ctx, s.volumes, recs["source"].ID, medium.VersionSpec{Last: true}, 0)
 	ok(pages, err)
 	defer pages.Close()

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/backup/browse"
 	"github.com/atollstore/atoll/internal/backup/mirror"
@@ -15,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/signon"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/ingest"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/mediastats"
 	"github.com/atollstore/atoll/internal/primary/quota"
@@ -25,20 +25,6 @@ import (
 )
 
 // This file makes the parts of a server, and gives each what it needs of the others.
-
-// control is the whole control API: each part serves the calls that concern it.
-type control struct {
-	*service.Backend
-	*member.Membership
-	*health.Monitor
-	*auth.Service
-	api.FileMounts
-	api.Mirrors
-
-	unready func() string
-}
-
-var _ api.Backend = (*control)(nil)
 
 func (s *Server) newMembership() {
 	s.neighbours = member.NewPeers(s.self.Net, s.home.Identity)
@@ -90,17 +76,18 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.onStop(s.router.Close)
 	s.frontends = s.newFrontends()
 	s.newControl()
-	s.onStop(s.control.Backend.Close)
+	s.onStop(s.control.Close)
+	m := s.control.Manage
 	mirrors := mirror.New(mirror.Options{
-		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads,
+		Catalog: s.cat, Media: s.volumes, Router: s.router, Policies: m.Policies, Versions: m.Versions, Remover: m.Remover, Memory: s.memory, Session: s.session, Leads: s.leads,
 		Background: s.users, Note: s.events.Note, Log: s.log,
 	})
-	s.control.Mirrors = mirrors
+	s.control.Mirrors, s.control.Mounts = mirrors, s.files
 	if s.opts.offline {
 		return nil
 	}
 	s.worker = maintenance.New(maintenance.Options{
-		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
+		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: m.Versions, StepAuthorities: s.membership.StepAuthorities,
 		Host: s.session().Process().Host, Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
 		Jobs: s.jobs, Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
 	})
@@ -108,7 +95,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.wg.Go(func() { mirrors.Run(bg) })
 	s.wg.Go(func() { s.signOn.Run(bg, s.jobs, s.leads) })
 	jobs := offsite.NewRunner(offsite.Options{
-		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
+		Catalog: s.cat, Media: s.volumes, Versions: m.Versions, Records: m.Records, Remover: m.Remover, Session: s.session, Leads: s.leads, Note: s.events.Note,
 		Jobs: s.jobs, Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
 	})
 	s.wg.Go(func() { jobs.Run(bg) })
@@ -119,7 +106,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 func (s *Server) newControl() {
 	s.signOn = signon.New(signon.Options{
 		Catalog: s.cat, Keys: s.keys, Net: s.self.Net, Note: s.events.Note,
-		CheckName: func(ctx context.Context, name string) error { return s.control.CheckNewUserName(ctx, name) },
+		CheckName: func(ctx context.Context, name string) error { return service.CheckNewUserName(ctx, s.cat, name) },
 	})
 	s.monitor = health.New(health.Options{
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net, Keys: s.keys,
@@ -127,15 +114,15 @@ func (s *Server) newControl() {
 		Jobs: s.jobs, Data: s.cfg.Data, Replicas: s.cfg.Replicas, DiagnoseSignOn: s.signOn.Diagnose,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, PingRedis: s.redis.Ping, Yield: s.opts.Machine.Yield, Demo: s.opts.Demo,
 	})
-	b := service.New(service.Options{
-		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,
-		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins, Voters: s.membership.Voters,
-		URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
-		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
-		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
-		Version: s.opts.Version, Demo: s.opts.Demo, Buckets: s.s3, S3Addr: s.S3Addr, Advertised: s.cfg.advertised,
+	s.control = service.New(service.Options{
+		Options: manage.Options{
+			Catalog: s.cat, Media: s.volumes, Exports: s.exports, Stats: s.stats, Router: s.router, Session: s.session, Note: s.events.Note,
+			Stopping: s.stopping, Group: &s.wg, Log: s.log, Replicas: s.cfg.Replicas, TrashKeep: s.cfg.TrashKeep,
+		},
+		Quotas: s.quotas, Disks: s.disks, Health: s.monitor, Auth: s.logins, Membership: s.membership, URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis,
+		Mounts: s.files, Settings: s.cfg.settingMessages, Keys: s.keys, KeySource: s.cfg.Key, Background: s.users, Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"),
+		RepairFrom: s.cfg.RepairFrom, Version: s.opts.Version, Demo: s.opts.Demo, Buckets: s.s3, S3Addr: s.S3Addr, Advertised: s.cfg.advertised,
 	})
-	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files, unready: s.unready}
 }
 
 func (s *Server) startHistory(context.Context, context.Context) error {

@@ -11,12 +11,12 @@ import (
 // report its stop. The load balancer moves NBD clients meanwhile, which would otherwise be disconnected or get ESHUTDOWN.
 const balancerNotice = 3 * time.Second
 
-// Healthy implements api.Backend.
-func (c *control) Healthy() error {
-	if reason := c.unready(); reason != "" {
+// healthy returns nil when the server can serve.
+func (s *Server) healthy() error {
+	if reason := s.unready(); reason != "" {
 		return fmt.Errorf("%s: %w", reason, atoll.ErrUnavailable)
 	}
-	return c.Monitor.Healthy()
+	return s.monitor.Healthy()
 }
 
 // unready returns why clients should use another server, or "".

@@ -216,7 +216,7 @@ func TestRejoinAfterRestore(t *testing.T) {
 	servers := startControllers(t, a, b)
 	var file bytes.Buffer
 	manual := filepath.Join(testDir(t), "manual.meta")
-	if err := errors.Join(servers[0].control.BackupCluster(t.Context(), &file), os.WriteFile(manual, file.Bytes(), 0o600)); err != nil {
+	if err := errors.Join(servers[0].membership.WriteBackup(t.Context(), &file), os.WriteFile(manual, file.Bytes(), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	_, _ = servers[1].Stop(), servers[0].Stop()

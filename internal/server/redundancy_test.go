@@ -105,9 +105,9 @@ func testCodedVolume(t *testing.T) {
 	s := codedServer(t, 6)
 	defer mustStop(t, s)
 	b := s.control
-	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 6 })
+	eventually(t, "nodes up", func() bool { return b.Manage.Policies.ActiveNodes() == 6 })
 	const size = 96
-	v, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "cold", SizeBytes: size << 20, Redundancy: "ec=4+2"})
+	v, err := b.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "cold", SizeBytes: size << 20, Redundancy: "ec=4+2"})
 	if err != nil || v.Redundancy != "ec=4+2" || v.Replicas != 3 {
 		t.Fatalf("%v, %v", v, err)
 	}
@@ -123,39 +123,39 @@ func testCodedVolume(t *testing.T) {
 	eventually(t, "room given back", func() bool { return float64(s.raw(t, rec.ID)) < 1.03*want })
 	t.Logf("%.4f of 1.5 times the data", float64(s.raw(t, rec.ID))/want)
 	eventually(t, "told of", func() bool {
-		v, err := b.Volume(t.Context(), "cold", false)
+		v, err := b.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "cold"})
 		return err == nil && float64(v.GetCodedBytes()) > 0.96*(size<<20) && float64(v.GetRawBytes()) < 1.03*want
 	})
 	same(t, dev, size, 1)
-	if r, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "cold", ReadAll: true}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 || r.CheckedBytes < 3*size<<19 {
+	if r, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "cold", ReadAll: true}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 || r.CheckedBytes < 3*size<<19 {
 		t.Errorf("check: %v, %v", r, err)
 	}
 	for _, n := range []atoll.NodeID{2, 5} {
-		if _, err := b.Inject(t.Context(), n, "kill", 0); err != nil {
+		if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(n), Fault: "kill"}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	same(t, dev, size, 1)
 	for _, n := range []atoll.NodeID{2, 5} {
-		if _, err := b.Inject(t.Context(), n, "revive", 0); err != nil {
+		if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(n), Fault: "revive"}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	eventually(t, "nodes up", func() bool {
-		st, err := b.Status(t.Context())
+		st, err := b.Cluster.GetStatus(t.Context(), nil)
 		return err == nil && st.NodesUp == 6
 	})
 	for _, to := range []string{"ec=2+1", "replicas=3"} {
-		if v, err = b.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil || v.Redundancy != to {
+		if v, err = b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil || v.Redundancy != to {
 			t.Fatalf("%v, %v", v, err)
 		}
 		recode(t, s, "cold")
 		same(t, dev, size, 1)
-		if r, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "cold", ReadAll: true}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
+		if r, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "cold", ReadAll: true}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 			t.Errorf("check: %v, %v", r, err)
 		}
 	}
-	if v, err = b.Volume(t.Context(), "cold", false); err != nil || v.GetCodedBytes() != 0 {
+	if v, err = b.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "cold"}); err != nil || v.GetCodedBytes() != 0 {
 		t.Errorf("%v, %v", v, err)
 	}
 }
@@ -172,12 +172,12 @@ func testRedundancyRefusals(t *testing.T) {
 	for text, say := range map[string]string{
 		"ec=4+2": "needs 6 nodes", "ec=2": "as in 4+2", "ec=0+1": "as in 4+2", "replicas=9": "want replicas=N", "raid5": "want replicas=N", "ec=2+1 ": "as in 4+2",
 	} {
-		_, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20, Redundancy: text})
+		_, err := b.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20, Redundancy: text})
 		if !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(err.Error(), say) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	if _, err := b.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "none", Redundancy: "ec=2+1"}); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "none", Redundancy: "ec=2+1"}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("no such volume: %v", err)
 	}
 }
@@ -194,8 +194,8 @@ func TestCodedSpeed(t *testing.T) {
 	s := codedServer(t, 6)
 	defer mustStop(t, s)
 	b := s.control
-	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 6 })
-	if _, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: int64(n) << 20, Replicas: 3}); err != nil {
+	eventually(t, "nodes up", func() bool { return b.Manage.Policies.ActiveNodes() == 6 })
+	if _, err := b.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: int64(n) << 20, Replicas: 3}); err != nil {
 		t.Fatal(err)
 	}
 	dev := open(t, s, "v")
@@ -239,7 +239,7 @@ func TestCodedSpeed(t *testing.T) {
 	}
 	reads("replicated")
 	reads("replicated, again")
-	if _, err := b.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "ec=4+2"}); err != nil {
+	if _, err := b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "ec=4+2"}); err != nil {
 		t.Fatal(err)
 	}
 	begun := time.Now()
@@ -248,7 +248,7 @@ func TestCodedSpeed(t *testing.T) {
 	reads("coded")
 	reads("coded, again")
 	for _, id := range []atoll.NodeID{2, 5} {
-		if _, err := b.Inject(t.Context(), id, "kill", 0); err != nil {
+		if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id), Fault: "kill"}); err != nil {
 			t.Fatal(err)
 		}
 	}

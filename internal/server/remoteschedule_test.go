@@ -26,21 +26,21 @@ func testRemoteSchedulesShareAnInstant(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx, must := s.control, t.Context(), clienttest.Succeeds(t)
-	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(b.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
 	for name, schedule := range map[string]string{"data": "monthly=1", "wal": "monthly=2,yearly=1"} {
 		create(t, s, name, "")
-		must(b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: schedule}))
+		must(b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: name, Schedule: schedule}))
 	}
 	eventually(t, "the first versions", func() bool {
 		all, err := s.cat.Schedules(ctx)
 		return err == nil && len(all[0].Last) > 0 && len(all[1].Last) > 0
 	})
 	for _, name := range []string{"data", "wal"} {
-		must(b.SetRemoteSchedule(ctx, &atollv1.SetRemoteScheduleRequest{Remote: "vault", Name: name, Keep: "yearly=1"}))
+		must(b.Remotes.SetRemoteSchedule(ctx, &atollv1.SetRemoteScheduleRequest{Remote: "vault", Name: name, Keep: "yearly=1"}))
 	}
 	clienttest.NoError(t, s.worker.RunSchedules(ctx, time.Now().AddDate(2, 0, 0)))
 	eventually(t, "the store has one group", func() bool {
-		list, _ := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, _ := b.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		c := list.GetCopies()
 		return len(c) == 2 && c[0].Group != "" && c[0].Group == c[1].Group
 	})
@@ -58,16 +58,16 @@ func testRuleOptions(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx, must := s.control, t.Context(), clienttest.Succeeds(t)
-	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(b.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
 	create(t, s, "vm/disk", "")
 	create(t, s, "vm/tmp/swap", "")
 	rule := &atollv1.SetRemoteRuleRequest{Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "yearly=2", At: "02:30", TimeZone: "Europe/Berlin"}
 	rule.Exclude = []string{"tmp"}
-	want(t, errorOf(b.SetRemoteRule(ctx, rule)), atoll.ErrInvalid)
+	want(t, errorOf(b.Remotes.SetRemoteRule(ctx, rule)), atoll.ErrInvalid)
 	rule.Exclude = []string{"vm/tmp"}
-	must(b.SetRemoteRule(ctx, rule))
+	must(b.Remotes.SetRemoteRule(ctx, rule))
 	copies := func() []*atollv1.Copy {
-		list, err := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, err := b.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		must(nil, err)
 		return list.Copies
 	}
@@ -76,14 +76,14 @@ func testRuleOptions(t *testing.T) {
 		t.Fatalf("copies: %v", c)
 	}
 
-	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
+	must(b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
 	rule.KeepDeleted = durationpb.New(time.Second)
 	eventually(t, "the preview lists the copy", func() bool {
-		list, err := b.ListExpiringCopies(ctx, &atollv1.ListExpiringCopiesRequest{Rule: rule})
+		list, err := b.Remotes.ListExpiringCopies(ctx, &atollv1.ListExpiringCopiesRequest{Rule: rule})
 		must(nil, err)
 		return len(list.Copies) == 1
 	})
-	must(b.SetRemoteRule(ctx, rule))
+	must(b.Remotes.SetRemoteRule(ctx, rule))
 	eventually(t, "an event names the deleted copy", func() bool {
 		events, _, _ := s.cat.Events(ctx, "")
 		return slices.ContainsFunc(events, func(e catalog.Event) bool { return e.Text == "retention deleted the copy vm/disk@1" })
@@ -92,9 +92,9 @@ func testRuleOptions(t *testing.T) {
 		t.Errorf("copies: %v", c)
 	}
 
-	must(b.UpdateRemoteRule(ctx, &atollv1.UpdateRemoteRuleRequest{Name: "vms", Paused: new(true)}))
+	must(b.Remotes.UpdateRemoteRule(ctx, &atollv1.UpdateRemoteRuleRequest{Name: "vms", Paused: new(true)}))
 	eventually(t, "status has the paused rule", func() bool {
-		status, _ := b.Status(ctx)
+		status, _ := b.Cluster.GetStatus(ctx, nil)
 		return slices.ContainsFunc(status.GetProblems(), func(p *atollv1.Problem) bool { return p.Code == "copy-paused" })
 	})
 }

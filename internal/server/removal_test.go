@@ -42,10 +42,10 @@ func testRemovalBesideBriefUse(t *testing.T) {
 			}
 		})
 		if i%2 == 0 {
-			_, err = s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name})
+			_, err = s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name})
 		} else {
 			create(t, s, "new", "")
-			_, err = s.control.Rename(ctx, &atollv1.RenameRequest{From: "new", To: name, Replace: true})
+			_, err = s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "new", To: name, Replace: true})
 		}
 		removed()
 		user.Wait()
@@ -63,7 +63,7 @@ func TestMetricsOfTrashedNamesake(t *testing.T) {
 func testMetricsOfTrashedNamesake(t *testing.T) {
 	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
 	create(t, s, "disk", "")
-	_, err := s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "disk"})
+	_, err := s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "disk"})
 	want(t, err, nil)
 	create(t, s, "disk", "")
 	defer export.Release(open(t, s, "disk"))

@@ -26,7 +26,7 @@ func testOpenDuringRename(t *testing.T) {
 	const newSize = 1 << 20
 	for _, name := range []string{"renamed", "replaced"} {
 		create(t, s, name, "")
-		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "new", SizeBytes: newSize}))
+		ok(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "new", SizeBytes: newSize}))
 		old, err := naming.Find(ctx, s.cat, name)
 		ok(old, err)
 		resume := s.volumes.DelayOpening(old.ID)
@@ -44,19 +44,21 @@ func testOpenDuringRename(t *testing.T) {
 		})
 		eventually(t, "the client waits", func() bool { return s.nbd.FollowerOf(old.ID) != nil })
 		if name == "renamed" {
-			ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: name, To: "former"}))
+			ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: name, To: "former"}))
 		}
-		ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "new", To: name, Replace: true}))
+		ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "new", To: name, Replace: true}))
 		resume()
 		client.Wait()
 	}
 
-	ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "cache", Kind: "db"}))
-	next, err := s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "next", Kind: "db"})
+	ok(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "cache", Kind: "db"}))
+	next, err := s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "next", Kind: "db"})
 	ok(next, err)
 	router := route.New(route.Options{
 		Catalog: s.cat, Media: s.volumes, Auth: s.logins, Session: s.session, Log: s.log,
-		AfterLookup: sync.OnceFunc(func() { ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "next", To: "cache", Replace: true})) }),
+		AfterLookup: sync.OnceFunc(func() {
+			ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "next", To: "cache", Replace: true}))
+		}),
 	})
 	defer router.Close()
 	local, _, err := router.Open(ctx, route.Request{Credential: auth.Trusted(), Action: auth.Write, Kind: catalog.KindDB, Name: "cache"})

@@ -23,7 +23,7 @@ func testUnusedCodesAreForgotten(t *testing.T) {
 	s := codedServer(t, 4)
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()
-	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 4 })
+	eventually(t, "nodes up", func() bool { return b.Manage.Policies.ActiveNodes() == 4 })
 	listed := func(code catalog.Code) bool {
 		if err := (health.NewReplicaAudit(s.monitor)).Run(ctx, s.cat.State()); err != nil {
 			t.Fatal(err)
@@ -32,17 +32,17 @@ func testUnusedCodesAreForgotten(t *testing.T) {
 	}
 	deleted, changed := catalog.Code{Data: 3, Parity: 1}, catalog.Code{Data: 2, Parity: 2}
 	for name, code := range map[string]catalog.Code{"deleted": deleted, "changed": changed} {
-		if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Redundancy: "ec=" + code.String()}); err != nil {
+		if _, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Redundancy: "ec=" + code.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "deleted"}); err != nil {
+	if _, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "deleted"}); err != nil {
 		t.Fatal(err)
 	}
 	if !listed(deleted) {
 		t.Error("the code of a medium in the trash is forgotten")
 	}
-	if _, err := b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}); err != nil {
+	if _, err := b.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the deleted medium's code is forgotten", func() bool { return !listed(deleted) })
@@ -59,7 +59,7 @@ func testUnusedCodesAreForgotten(t *testing.T) {
 		}
 	}
 	inject("kill") // This keeps the shards in place.
-	if _, err := b.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "changed", Redundancy: "replicas=3"}); err != nil {
+	if _, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "changed", Redundancy: "replicas=3"}); err != nil {
 		t.Fatal(err)
 	}
 	s.monitor.KeepAllReplicas(ctx)
@@ -85,6 +85,6 @@ func testReplicasFollowTheLeader(t *testing.T) {
 	defer mustStop(t, second)
 	create(t, second, "v", "writethrough")
 	defer mustStop(t, joinHost(t, first, "c", "node"))
-	eventually(t, "two nodes", func() bool { return second.control.ActiveNodes() == 2 })
+	eventually(t, "two nodes", func() bool { return second.control.Manage.Policies.ActiveNodes() == 2 })
 	awaitHealthy(t, second)
 }

@@ -26,11 +26,11 @@ func loginAt(t *testing.T, s *Server, user, password string) *api.Client {
 // copyToVault adds the remote "vault", and copies a medium to it.
 func copyToVault(t *testing.T, s *Server, name string) {
 	t.Helper()
-	succeeds(t)(s.control.AddRemote(t.Context(), &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: testDir(t), Unencrypted: true}}))
-	started, err := s.control.CopyToRemote(t.Context(), &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{name}})
+	succeeds(t)(s.control.Remotes.AddRemote(t.Context(), &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: testDir(t), Unencrypted: true}}))
+	started, err := s.control.Remotes.CopyToRemote(t.Context(), &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{name}})
 	noError(t, err)
 	eventually(t, "the copy is done", func() bool {
-		task, err := s.control.GetTask(t.Context(), &atollv1.GetTaskRequest{Id: started.Tasks[0].Id})
+		task, err := s.control.Tasks.GetTask(t.Context(), &atollv1.GetTaskRequest{Id: started.Tasks[0].Id})
 		return err == nil && task.State == "done"
 	})
 }
@@ -45,7 +45,7 @@ func TestReservedNames(t *testing.T) {
 	ctx, root, bob := t.Context(), client(t, s), loginAt(t, s, "bob", "b")
 	// plant skips the authorizer, and so stores what earlier releases allowed.
 	plant := func(t *testing.T, name, owner string) {
-		succeeds(t)(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
+		succeeds(t)(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
 	}
 	refused := func(t *testing.T, what string, err error) {
 		t.Helper()
@@ -71,17 +71,17 @@ func TestReservedNames(t *testing.T) {
 					refused(t, fmt.Sprintf("%s %s by %s", call, name, who), err)
 				}
 			}
-			refused(t, "restore as "+name, errorOf(s.control.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"data"}, NewName: name})))
-			refused(t, "user in "+name, errorOf(s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "driver", Directory: name})))
+			refused(t, "restore as "+name, errorOf(s.control.Remotes.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"data"}, NewName: name})))
+			refused(t, "user in "+name, errorOf(s.control.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "driver", Directory: name})))
 		}
 	})
 	t.Run("mirror", func(t *testing.T) {
 		other, ok := start(t, testConfig(t, testDir(t)), Options{}), succeeds(t)
-		ok(other.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "carol/db0", Kind: "db", Owner: "bob"}))
+		ok(other.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "carol/db0", Kind: "db", Owner: "bob"}))
 		credential := filepath.Join(testDir(t), "credential")
 		noError(t, os.WriteFile(credential, []byte(other.home.Token), 0o600))
-		ok(s.control.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "east", Address: "atoll://" + other.APIAddr(), CredentialsFile: credential}}))
-		refused(t, "mirror", errorOf(s.control.CreateMirror(ctx, &atollv1.CreateMirrorRequest{Name: "m", Remote: "east", Media: []string{"carol/db0"}})))
+		ok(s.control.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "east", Address: "atoll://" + other.APIAddr(), CredentialsFile: credential}}))
+		refused(t, "mirror", errorOf(s.control.Mirrors.CreateMirror(ctx, &atollv1.CreateMirrorRequest{Name: "m", Remote: "east", Media: []string{"carol/db0"}})))
 	})
 	t.Run("own names", func(t *testing.T) {
 		ok := succeeds(t)
@@ -91,7 +91,7 @@ func TestReservedNames(t *testing.T) {
 	})
 	t.Run("later users", func(t *testing.T) {
 		add := func(name string) error {
-			return errorOf(s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name}))
+			return errorOf(s.control.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name}))
 		}
 		for _, name := range []string{"db0", "mimei", "data"} {
 			want(t, add(name), atoll.ErrInvalid)
@@ -99,10 +99,10 @@ func TestReservedNames(t *testing.T) {
 		plant(t, "ops/db7", "bob")
 		for _, path := range []string{"ops", "ops/db7"} {
 			want(t, add("ops"), atoll.ErrInvalid)
-			succeeds(t)(s.control.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: path, Owner: "ops"}))
+			succeeds(t)(s.control.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: path, Owner: "ops"}))
 		}
 		want(t, add("ops"), catalog.ErrNameOwns)
-		succeeds(t)(s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "ops", Adopt: true}))
+		succeeds(t)(s.control.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "ops", Adopt: true}))
 	})
 	t.Run("stored earlier", func(t *testing.T) {
 		ok := succeeds(t)

@@ -27,7 +27,7 @@ func TestOldBackupKeepsEncryptionOn(t *testing.T) {
 		createWithByte(t, s, "secret", 1)
 
 		s = r.restoreTo(s, cfg, saved)
-		want(t, errorOf(s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "plain", SizeBytes: 1 << 20})), crypt.ErrKey)
+		want(t, errorOf(s.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "plain", SizeBytes: 1 << 20})), crypt.ErrKey)
 		mustStop(t, s)
 		s = r.start(&keyed)
 		defer mustStop(t, s)
@@ -46,14 +46,14 @@ func TestOldBackupRevivesNoClusterKey(t *testing.T) {
 		createWithByte(t, s, "disk", 1)
 		saved := backUp(t, s)
 		writeKeys(t, keys, "new", "old")
-		ok(s.control.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
+		ok(s.control.Keys.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
 
 		s = r.restoreTo(s, cfg, saved)
 		if key := s.cat.State().Encryption.Key; key != crypttest.Key("new").ID() {
 			t.Errorf("new media get the cluster key %s", key)
 		}
 		eventually(t, "the old key is not needed", func() bool { return len(s.cat.State().Encryption.Former) == 0 })
-		ok(s.control.RotateKey(ctx, &atollv1.RotateKeyRequest{})) // Scripts for 0.5.0 do that.
+		ok(s.control.Keys.RotateKey(ctx, &atollv1.RotateKeyRequest{})) // Scripts for 0.5.0 do that.
 		mustStop(t, s)
 		writeKeys(t, keys, "new")
 		s = r.start(cfg)

@@ -21,8 +21,8 @@ func TestPrimaryOutlivesRestore(t *testing.T) {
 	cfg, ctx := hostConfig(t, "a", "--roles", "controller,gateway"), t.Context()
 	lost := start(t, cfg, Options{})
 	survivor := start(t, hostConfig(t, "b", "--roles", "node,gateway", "--join", cfg.Listen, "--token", token(t, lost, 0)), Options{})
-	eventually(t, "nodes up", func() bool { return survivor.control.ActiveNodes() == 3 })
-	_, err := survivor.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: size << 20})
+	eventually(t, "nodes up", func() bool { return survivor.control.Manage.Policies.ActiveNodes() == 3 })
+	_, err := survivor.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: size << 20})
 	clienttest.NoError(t, err)
 	old := open(t, survivor, "disk")
 	rec, err := survivor.cat.MediumByName(ctx, "disk")
@@ -30,9 +30,9 @@ func TestPrimaryOutlivesRestore(t *testing.T) {
 	handle, err := survivor.volumes.Acquire(ctx, rec)
 	clienttest.NoError(t, err)
 	var backup bytes.Buffer
-	clienttest.NoError(t, survivor.control.BackupCluster(ctx, &backup))
+	clienttest.NoError(t, survivor.membership.WriteBackup(ctx, &backup))
 	noise(t, old, size, 1)
-	_, err = survivor.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}})
+	_, err = survivor.control.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}})
 	clienttest.NoError(t, err)
 	noise(t, old, size, 2)
 	clienttest.NoError(t, old.Flush(ctx))
@@ -42,7 +42,7 @@ func TestPrimaryOutlivesRestore(t *testing.T) {
 	_, err = Restore(ctx, again, Options{Log: testLog(t)}, &backup)
 	clienttest.NoError(t, err)
 	restored := start(t, again, Options{})
-	eventually(t, "rejoined", func() bool { return restored.control.ActiveNodes() == 3 })
+	eventually(t, "rejoined", func() bool { return restored.control.Manage.Policies.ActiveNodes() == 3 })
 	_ = handle.Volume().Checkpoint(ctx) // With the backup's head, this would use a segment's ordinal again.
 
 	eventually(t, "the version opens", func() bool {

@@ -24,7 +24,7 @@ func TestRemovedControllerRetires(t *testing.T) {
 			members, err := first.membership.Etcd().Members(ctx)
 			return err == nil && len(members) == 2 && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Learner }) && counts(s)
 		})
-		ok(first.control.RemoveController(ctx, &atollv1.RemoveControllerRequest{Server: s.home.ID()}))
+		ok(first.control.Members.RemoveController(ctx, &atollv1.RemoveControllerRequest{Server: s.home.ID()}))
 		return s
 	}
 	gateway := removed("controller,gateway")

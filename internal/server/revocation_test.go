@@ -48,11 +48,11 @@ func connectUser(t *testing.T, primary, gateway *Server, q *atollv1.CreateUserRe
 		owner = "root"
 	}
 	q.Password = "old"
-	ok(primary.control.CreateUser(ctx, q))
-	ok(primary.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: disk, SizeBytes: 1 << 20, Owner: owner}))
-	ok(primary.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: tree, Kind: "fs", Owner: owner}))
-	ok(primary.control.Volume(ctx, disk, true))
-	ok(primary.control.Volume(ctx, tree, true))
+	ok(primary.control.Users.CreateUser(ctx, q))
+	ok(primary.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: disk, SizeBytes: 1 << 20, Owner: owner}))
+	ok(primary.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: tree, Kind: "fs", Owner: owner}))
+	ok(primary.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: disk, Open: true}))
+	ok(primary.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: tree, Open: true}))
 	u.api, u.monitor = loginAt(t, gateway, q.Name, "old"), dialRedis(t, gateway)
 	u.monitor.want("+OK", "AUTH "+q.Name+" old")
 	u.monitor.want("+OK", "MONITOR")
@@ -127,7 +127,7 @@ func testAccessEnds(t *testing.T) {
 	primary := serve()
 	gateway := serve("--roles", "gateway", "--join", primary.cfg.Listen, "--token", token(t, primary, 0))
 	ctx, root := t.Context(), primary.control
-	succeeds(t)(root.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bystander", Password: "b"}))
+	succeeds(t)(root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bystander", Password: "b"}))
 	bystander := dialRedis(t, primary)
 	bystander.want("-NOAUTH Authentication required.", "SET k v")
 	bystander.want("+OK", "AUTH bystander b")
@@ -148,7 +148,7 @@ func testAccessEnds(t *testing.T) {
 		defer console.Close()
 		succeeds(t)(console.Users.ListUsers(ctx, &atollv1.ListUsersRequest{}))
 
-		succeeds(t)(root.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "gone"}))
+		succeeds(t)(root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "gone"}))
 		u.awaitLogout(t)
 		want(t, errorOf(console.Users.ListUsers(ctx, &atollv1.ListUsersRequest{})), atoll.ErrDenied)
 	})
@@ -160,7 +160,7 @@ func testAccessEnds(t *testing.T) {
 			c.want("+OK", "SELECT bystander/db0")
 			c.want("v", "GET k")
 		}
-		succeeds(t)(root.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "ops", Admin: new(false)}))
+		succeeds(t)(root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "ops", Admin: new(false)}))
 		u.awaitLogout(t)
 		eventually(t, "NBD by certificate ends", func() bool { return !readsBlock(t, u.byCertificate) })
 		for _, s := range []*Server{primary, gateway} {
@@ -184,7 +184,7 @@ func testAccessEnds(t *testing.T) {
 	})
 	t.Run("driver", func(t *testing.T) {
 		u := connectUser(t, primary, gateway, &atollv1.CreateUserRequest{Name: "csi", Directory: "csi"})
-		succeeds(t)(root.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "csi", Password: new("new")}))
+		succeeds(t)(root.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "csi", Password: new("new")}))
 		if !closedWithin(u.monitor, patience) {
 			t.Error("MONITOR goes on")
 		}
@@ -192,7 +192,7 @@ func testAccessEnds(t *testing.T) {
 			t.Error("the mount or the volume has ended with the password")
 		}
 		succeeds(t)(dialNBDUntilCleanup(t, u.keyed[0], nil))
-		succeeds(t)(root.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "csi"}))
+		succeeds(t)(root.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "csi"}))
 		u.awaitLogout(t)
 	})
 	bystander.want("v", "GET k")
@@ -208,7 +208,7 @@ func testRedisLoginOnLoopback(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "open", "--curve-auth", "trust")
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{})
-	succeeds(t)(s.control.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
+	succeeds(t)(s.control.Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
 	c := dialRedis(t, s)
 	c.want("+OK", "SET k root")
 	c.want("-WRONGPASS invalid username-password pair or user is disabled.", "AUTH alice wrong")

@@ -28,7 +28,7 @@ func testRights(t *testing.T) {
 	defer mustStop(t, s)
 	id := people(t, s)
 	b, yes, text := s.control, true, "x"
-	key, err := b.CreateAccessKey(t.Context(), &atollv1.CreateAccessKeyRequest{User: "alice"})
+	key, err := b.S3.CreateAccessKey(t.Context(), &atollv1.CreateAccessKeyRequest{User: "alice"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func testRights(t *testing.T) {
 		name := c.request.ProtoReflect().Descriptor().FullName()
 		seen[name] = true
 		for who, may := range map[string]bool{"alice": c.owner, "bob": c.other, "": strings.HasSuffix(string(name), ".JoinRequest")} {
-			err := b.Authorize(t.Context(), api.Caller{Name: who}, proto.Clone(c.request))
+			err := b.Gate.Authorize(t.Context(), api.Caller{Name: who}, proto.Clone(c.request))
 			if may && err != nil || !may && !errors.Is(err, atoll.ErrDenied) {
 				t.Errorf("%s %v for %q: %v", name.Name(), c.request, who, err)
 			}
@@ -367,16 +367,16 @@ func testOthersClonesAreHidden(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	b, ctx := s.control, t.Context()
 	ok := succeeds(t)
-	ok(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: 1 << 20, Owner: "alice"}))
-	ok(b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}, Name: "one"}))
+	ok(b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: 1 << 20, Owner: "alice"}))
+	ok(b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}, Name: "one"}))
 	for _, user := range []string{"alice", "bob"} {
-		ok(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk@one", Name: "of-" + user, Owner: user}))
+		ok(b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk@one", Name: "of-" + user, Owner: user}))
 	}
-	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk"})
+	list, err := b.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk"})
 	if err != nil || len(list.Versions) != 1 || len(list.Versions[0].Children) != 2 {
 		t.Fatalf("root sees %v, %v", list, err)
 	}
-	if err := b.Conceal(ctx, api.Caller{Name: "alice"}, list); err != nil || !slices.Equal(list.Versions[0].Children, []string{"of-alice"}) {
+	if err := b.Gate.Conceal(ctx, api.Caller{Name: "alice"}, list); err != nil || !slices.Equal(list.Versions[0].Children, []string{"of-alice"}) {
 		t.Errorf("alice sees %v, %v", list, err)
 	}
 }

@@ -98,16 +98,16 @@ func (r *damageRig) write(name string, block int, value byte) {
 }
 
 func (r *damageRig) version(name, label string) {
-	succeeds(r.t)(r.control.CreateVersion(r.t.Context(), &atollv1.CreateVersionRequest{Media: []string{name}, Name: label}))
+	succeeds(r.t)(r.control.Versions.CreateVersion(r.t.Context(), &atollv1.CreateVersionRequest{Media: []string{name}, Name: label}))
 	noError(r.t, r.Media().Settled(r.t.Context(), clienttest.MediumID(r.t, r.Server, name)))
 }
 
 func (r *damageRig) restore(name string, save bool) (*atollv1.RestoreVersionResponse, error) {
-	return r.control.RestoreVersion(r.t.Context(), &atollv1.RestoreVersionRequest{Name: name, Backup: save})
+	return r.control.Versions.RestoreVersion(r.t.Context(), &atollv1.RestoreVersionRequest{Name: name, Backup: save})
 }
 
 func (r *damageRig) versions(name string) (labels []string) {
-	list, err := r.control.ListVersions(r.t.Context(), &atollv1.ListVersionsRequest{Name: name})
+	list, err := r.control.Versions.ListVersions(r.t.Context(), &atollv1.ListVersionsRequest{Name: name})
 	noError(r.t, err)
 	for _, v := range list.Versions {
 		labels = append(labels, v.Name)
@@ -152,7 +152,7 @@ func (r *damageRig) useVersions(name, digits string) {
 	}
 	is(t, "[good]")(fmt.Sprint(r.versions(name)), nil)
 	is(t, "0+1")(differences(t, client(t, r.Server), name+"@good", ""), nil)
-	succeeds(t)(r.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: name + "@good", Name: "clone"}))
+	succeeds(t)(r.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: name + "@good", Name: "clone"}))
 	r.wantBlocks("clone", digits)
 	done, err := r.restore(name+"@good", true)
 	if err != nil || len(done.Losses) != 1 || done.Saved == nil {
@@ -191,7 +191,7 @@ func TestVersionsOutliveDoubt(t *testing.T) {
 		}
 		inject := func(fault string) {
 			for id := range atoll.NodeID(3) {
-				succeeds(t)(r.control.Inject(t.Context(), id+1, fault, 0))
+				succeeds(t)(r.control.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id + 1), Fault: fault}))
 			}
 		}
 		inject("kill")
@@ -226,10 +226,10 @@ func TestRestoreOfDamagedDatabases(t *testing.T) {
 		r.redis(0).want("current", "GET key")
 		is(t, "[good bad]")(fmt.Sprint(r.versions("db0")), nil)
 
-		want(t, errorOf(r.control.Volume(t.Context(), "db1", true)), atoll.ErrCorrupt)
+		want(t, errorOf(r.control.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "db1", Open: true})), atoll.ErrCorrupt)
 		want(t, errorOf(r.restore("db1@bad", true)), atoll.ErrCorrupt)
 		is(t, "[good bad]")(fmt.Sprint(r.versions("db1")), nil)
-		succeeds(t)(r.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "db1@good", Name: "db2"}))
+		succeeds(t)(r.control.Versions.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "db1@good", Name: "db2"}))
 		succeeds(t)(r.restore("db1@good", true))
 		r.whileStopped(func() {})
 		for number, value := range []string{"current", "first", "first"} {
@@ -254,7 +254,7 @@ func TestSalvageAfterAnyLostSegment(t *testing.T) {
 			fill(name, 1)
 			r.write(name, 0, 1)
 			r.version(name, "a")
-			succeeds(t)(r.control.ResizeVolume(t.Context(), name, 2*size, false))
+			succeeds(t)(r.control.Volumes.ResizeVolume(t.Context(), &atollv1.ResizeVolumeRequest{Name: name, SizeBytes: 2 * size}))
 			r.close(name)
 			fill(name, 2)
 			r.write(name, 1, 2)
@@ -300,7 +300,7 @@ func TestSalvageAfterAnyLostSegment(t *testing.T) {
 func (r *damageRig) salvageAndCompare(name string, states []string, versions map[string]string) (salvaged bool) {
 	t, possible := r.t, states[len(states)-1:]
 	salvage := func(dryRun bool) (*atollv1.SalvageVolumeResponse, error) {
-		return r.control.SalvageVolume(t.Context(), &atollv1.SalvageVolumeRequest{Name: name, DryRun: dryRun})
+		return r.control.Volumes.SalvageVolume(t.Context(), &atollv1.SalvageVolumeRequest{Name: name, DryRun: dryRun})
 	}
 	if _, err := r.blocks(name); err != nil {
 		planned, err := salvage(true)
@@ -341,7 +341,7 @@ func TestCopiesGoOnPastDamage(t *testing.T) {
 		}
 		names := []string{"a", "dir/b", "dir/c", "z"}
 		for _, name := range []string{"photos", "other"} {
-			succeeds(t)(r.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
+			succeeds(t)(r.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
 		}
 		for i, name := range names {
 			noError(t, files.At(client(t, r.Server).Do, "photos").Put(t.Context(), name, bytes.NewReader(content(i)), size, files.Attrs{}))

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/primary/export"
@@ -25,9 +27,9 @@ func testScrubRepairs(t *testing.T) {
 	s := healing(t, "--scrub-every", "100ms", "--scrub-rate", "1G")
 	defer mustStop(t, s)
 	b := s.control
-	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 5 })
+	eventually(t, "nodes up", func() bool { return b.Manage.Policies.ActiveNodes() == 5 })
 	for name, kept := range map[string]string{"plain": "replicas=3", "cold": "ec=2+1"} {
-		if _, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 16 << 20, Redundancy: kept}); err != nil {
+		if _, err := b.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 16 << 20, Redundancy: kept}); err != nil {
 			t.Fatal(err)
 		}
 		dev := open(t, s, name)
@@ -36,7 +38,7 @@ func testScrubRepairs(t *testing.T) {
 	}
 	recode(t, s, "cold")
 	for _, id := range []atoll.NodeID{1, 2} {
-		if _, err := b.Inject(t.Context(), id, "corrupt", 0); err != nil {
+		if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id), Fault: "corrupt"}); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "damage found and repaired", func() bool {
@@ -59,12 +61,12 @@ func testScrubRepairs(t *testing.T) {
 		})
 	}
 	for _, name := range []string{"plain", "cold"} {
-		r, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || r.DamagedBytes != 0 || len(r.Problems)+len(r.Unchecked) > 0 {
 			t.Errorf("%s after the scrub: %v, %v", name, r, err)
 		}
 	}
-	st, err := b.Status(t.Context())
+	st, err := b.Cluster.GetStatus(t.Context(), nil)
 	if err != nil || st.Scrub == nil || st.Scrub.Oldest == nil {
 		t.Errorf("status: %v, %v", st.GetScrub(), err)
 	}
@@ -87,14 +89,14 @@ func testSlowNodeIsTold(t *testing.T) {
 	create(t, s, "busy", "writethrough")
 	dev := open(t, s, "busy")
 	defer export.Release(dev)
-	if _, err := b.Inject(t.Context(), 2, "slow", 200*time.Millisecond); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 2, Fault: "slow", Delay: durationpb.New(200 * time.Millisecond)}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "told", func() bool {
 		for i := range int64(32) { // Only small requests count for a node's latency.
 			put(t, dev, i<<15, 32<<10, 1)
 		}
-		st, err := b.Status(t.Context())
+		st, err := b.Cluster.GetStatus(t.Context(), nil)
 		return err == nil && slices.ContainsFunc(st.Notes, func(n string) bool { return strings.Contains(n, "node 2 ") && strings.Contains(n, "elsewhere") })
 	})
 }

@@ -22,7 +22,7 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 		s := start(t, cfg, Options{})
 		inBackup := func() bool {
 			var backup bytes.Buffer
-			clienttest.NoError(t, s.control.BackupCluster(ctx, &backup))
+			clienttest.NoError(t, s.membership.WriteBackup(ctx, &backup))
 			z, err := gzip.NewReader(bytes.NewReader(backup.Bytes()[48:])) // It follows the header.
 			clienttest.NoError(t, err)
 			z.Multistream(false)
@@ -30,7 +30,7 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 			clienttest.NoError(t, err)
 			return bytes.Contains(text, []byte(webhookSecret))
 		}
-		ok(s.control.SetConfig(ctx, receiver.setting()))
+		ok(s.control.Cluster.SetConfig(ctx, receiver.setting()))
 		receiver.await(t, health.StatusTest, "")
 		if !inBackup() {
 			t.Error("the search of the backup misses the plain URL")
@@ -45,12 +45,12 @@ func TestEncryptionHidesTheWebhook(t *testing.T) {
 
 		second := startWebhookReceiver(t)
 		second.refuses.Store(true) // So its test message waits for the server with only the new key.
-		ok(s.control.SetConfig(ctx, second.setting()))
+		ok(s.control.Cluster.SetConfig(ctx, second.setting()))
 		if inBackup() {
 			t.Error("a backup has the new URL")
 		}
 		clienttest.WriteKeys(t, keys, "new", "old")
-		ok(s.control.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
+		ok(s.control.Keys.RotateKey(ctx, &atollv1.RotateKeyRequest{}))
 		mustStop(t, s)
 		clienttest.WriteKeys(t, keys, "new")
 		second.refuses.Store(false)

@@ -47,6 +47,7 @@ import (
 	s3front "github.com/atollstore/atoll/internal/server/frontend/s3"
 	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/server/maintenance"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/storage/controller"
 	"github.com/atollstore/atoll/internal/storage/heal"
 	"github.com/atollstore/atoll/internal/storage/node"
@@ -125,7 +126,7 @@ type Server struct {
 	signOn     *signon.Service
 	monitor    *health.Monitor
 	worker     *maintenance.Worker
-	control    *control
+	control    *service.API
 
 	frontends []frontend.Frontend
 	drainers  []frontend.Drainer // of those that have started

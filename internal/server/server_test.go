@@ -256,32 +256,32 @@ func testVolumeRefusals(t *testing.T) {
 		{&atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20, Replicas: 4}, atoll.ErrInvalid},
 		{&atollv1.CreateVolumeRequest{Name: "x", SizeBytes: 1 << 20, Cache: "fast"}, atoll.ErrInvalid},
 	} {
-		_, err := b.CreateVolume(t.Context(), w.r)
+		_, err := b.Volumes.CreateVolume(t.Context(), w.r)
 		if err == nil || w.kind != nil && !errors.Is(err, w.kind) {
 			t.Errorf("create %v: %v", w.r, err)
 		}
 	}
-	if _, err := b.ResizeVolume(t.Context(), "disk1", 4096, false); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(api.Hint(err), "--shrink") {
+	if _, err := b.Volumes.ResizeVolume(t.Context(), &atollv1.ResizeVolumeRequest{Name: "disk1", SizeBytes: 4096}); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(api.Hint(err), "--shrink") {
 		t.Errorf("shrink: %v", err)
 	}
-	if v, err := b.ResizeVolume(t.Context(), "disk1", 128<<20, false); err != nil || v.SizeBytes != 128<<20 {
+	if v, err := b.Volumes.ResizeVolume(t.Context(), &atollv1.ResizeVolumeRequest{Name: "disk1", SizeBytes: 128 << 20}); err != nil || v.SizeBytes != 128<<20 {
 		t.Errorf("grow: %v %v", v, err)
 	}
-	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk2", DryRun: false}); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := b.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk2", DryRun: false}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("delete another: %v", err)
 	}
 	dev := open(t, s, "disk1")
-	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: false}); !errors.Is(err, atoll.ErrBusy) {
+	if _, err := b.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: false}); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("delete while in use: %v", err)
 	}
 	export.Release(dev)
-	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: true}); err != nil {
+	if _, err := b.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: true}); err != nil {
 		t.Errorf("dry run: %v", err)
 	}
-	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: false}); err != nil {
+	if _, err := b.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: false}); err != nil {
 		t.Errorf("delete: %v", err)
 	}
-	if _, err := b.Volume(t.Context(), "disk1", false); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := b.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "disk1"}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("after delete: %v", err)
 	}
 }
@@ -296,7 +296,7 @@ func testVolumeURLs(t *testing.T) {
 	s := start(t, testConfig(t, dir, "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk1", "")
-	v, err := s.control.Volume(t.Context(), "disk1", true)
+	v, err := s.control.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "disk1", Open: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,10 +323,10 @@ func testCheckRepairs(t *testing.T) {
 	dev := open(t, s, "disk1")
 	fill(t, dev, 200, false)
 	export.Release(dev)
-	if _, err := b.Inject(t.Context(), 2, "corrupt", 0); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 2, Fault: "corrupt"}); err != nil {
 		t.Fatal(err)
 	}
-	first, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
+	first, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
 	if err != nil || first.DamagedBytes == 0 || first.RepairedBytes != first.DamagedBytes || len(first.Problems)+len(first.Unchecked) > 0 {
 		t.Fatalf("first: %v %v", first, err)
 	}
@@ -334,24 +334,24 @@ func testCheckRepairs(t *testing.T) {
 		t.Errorf("not all was read: %v", first)
 	}
 	for _, read := range []bool{false, true} {
-		again, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: read})
+		again, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: read})
 		if err != nil || again.DamagedBytes != 0 || len(again.Problems)+len(again.Unchecked) > 0 {
 			t.Errorf("again: %v %v", again, err)
 		}
 	}
 	for id := range 3 {
-		if _, err := b.Inject(t.Context(), atoll.NodeID(id+1), "corrupt", 0); err != nil {
+		if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id + 1), Fault: "corrupt"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	lost, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true}) // the same blocks of all copies
+	lost, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true}) // the same blocks of all copies
 	if err != nil || len(lost.Problems) == 0 || lost.RepairedBytes >= lost.DamagedBytes {
 		t.Errorf("with all copies damaged: %v %v", lost, err)
 	}
-	if _, err := b.Inject(t.Context(), 3, "kill", 0); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 3, Fault: "kill"}); err != nil {
 		t.Fatal(err)
 	}
-	down, err := b.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
+	down, err := b.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
 	if err != nil || len(down.Unchecked) == 0 {
 		t.Errorf("with a node down: %v %v", down, err)
 	}

@@ -135,7 +135,7 @@ func testSharedNameOnExistingCluster(t *testing.T) {
 		}
 	}
 	mustStop(t, s)
-	if err := s.control.Healthy(); err == nil || !strings.Contains(err.Error(), "stopping") {
+	if err := s.healthy(); err == nil || !strings.Contains(err.Error(), "stopping") {
 		t.Errorf("health after Stop: %v", err)
 	}
 }

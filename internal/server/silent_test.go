@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -22,14 +23,14 @@ func testSilentNode(t *testing.T) {
 	defer mustStop(t, s)
 	b := s.control
 	health := func() string {
-		st, err := b.Status(t.Context())
+		st, err := b.Cluster.GetStatus(t.Context(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return st.Health + " " + strings.Join(st.Reasons, "; ")
 	}
 	eventually(t, "healthy", func() bool { return strings.HasPrefix(health(), "healthy") })
-	if _, err := b.Inject(t.Context(), 2, "pause", 0); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 2, Fault: "pause"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "told of", func() bool {
@@ -39,7 +40,7 @@ func testSilentNode(t *testing.T) {
 	if n := s.cat.State().Nodes[2]; disks.Condition(n) != "silent" || !n.Up || n.Report.Total == 0 || n.State != catalog.NodeActive {
 		t.Errorf("node 2 is %+v", n)
 	}
-	if _, err := b.Inject(t.Context(), 2, "revive", 0); err != nil {
+	if _, err := b.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: 2, Fault: "revive"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "healthy again", func() bool { return strings.HasPrefix(health(), "healthy") })

@@ -26,7 +26,7 @@ func testFullCopysetsAreSplit(t *testing.T) {
 	export.Release(dev)
 	copysets := len(s.cat.State().Copysets)
 
-	if _, _, err := s.control.AddNode(t.Context()); err != nil {
+	if _, err := s.control.Demo.AddNode(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the four nodes are even", func() bool {

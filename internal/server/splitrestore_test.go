@@ -67,12 +67,12 @@ func TestRestoreBackupFromBeforeSplits(t *testing.T) {
 		flags = append(flags, "--disk", filepath.Join(disks, string(d)))
 	}
 	nodes, ctx := start(t, testConfig(t, testDir(t), flags...), Options{}), t.Context()
-	eventually(t, "nodes up", func() bool { return nodes.control.ActiveNodes() == 5 })
+	eventually(t, "nodes up", func() bool { return nodes.control.Manage.Policies.ActiveNodes() == 5 })
 	const size = 24
 	volumes := map[string]string{"plain": "replicas=3", "cold": "ec=2+1"}
 	var media []atoll.MediumID
 	for name, redundancy := range volumes {
-		if _, err := nodes.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: size << 20, Redundancy: redundancy}); err != nil {
+		if _, err := nodes.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: size << 20, Redundancy: redundancy}); err != nil {
 			t.Fatal(err)
 		}
 		dev := open(t, nodes, name)
@@ -86,7 +86,7 @@ func TestRestoreBackupFromBeforeSplits(t *testing.T) {
 	}
 	recode(t, nodes, "cold")
 	var file bytes.Buffer
-	if err := nodes.control.BackupCluster(ctx, &file); err != nil {
+	if err := nodes.membership.WriteBackup(ctx, &file); err != nil {
 		t.Fatal(err)
 	}
 	scatter(t, nodes, media)
@@ -104,7 +104,7 @@ func TestRestoreBackupFromBeforeSplits(t *testing.T) {
 		dev := open(t, nodes, name)
 		same(t, dev, size, 1)
 		export.Release(dev)
-		r, err := nodes.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := nodes.control.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("%s: %v %v", name, r, err)
 		}

@@ -60,7 +60,7 @@ const staleVolumeMiB = 12
 
 func createFilled(t *testing.T, s *Server, name, redundancy string) {
 	t.Helper()
-	clienttest.Succeeds(t)(s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: staleVolumeMiB << 20, Redundancy: redundancy}))
+	clienttest.Succeeds(t)(s.control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: staleVolumeMiB << 20, Redundancy: redundancy}))
 	refillVolume(t, s, name, 1)
 }
 
@@ -77,7 +77,7 @@ func wantFilled(t *testing.T, s *Server, name string, seed uint64) {
 	dev := open(t, s, name)
 	same(t, dev, staleVolumeMiB, seed)
 	export.Release(dev)
-	r, err := s.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+	r, err := s.control.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 	if err != nil || len(r.Problems) > 0 {
 		t.Errorf("verify %s: %v %v", name, r, err)
 	}
@@ -99,7 +99,7 @@ func awaitReconciled(t *testing.T, s *Server) {
 func drainAway(t *testing.T, s *Server, ids ...atoll.NodeID) {
 	t.Helper()
 	for _, id := range ids {
-		clienttest.Succeeds(t)(s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: uint32(id), State: "draining", Remove: true}))
+		clienttest.Succeeds(t)(s.control.Cluster.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: uint32(id), State: "draining", Remove: true}))
 	}
 	eventually(t, "drained", func() bool {
 		return !slices.ContainsFunc(ids, func(id atoll.NodeID) bool { return s.cat.State().Nodes[id].State != catalog.NodeRemoved })
@@ -120,18 +120,18 @@ func testBackupOlderThanEverything(t *testing.T) {
 		createFilled(t, s, name, "")
 	}
 	for _, name := range []string{"rewritten", "untouched", "trashed"} {
-		ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name, Expires: timestamppb.New(time.Now().Add(time.Hour))}))
+		ok(s.control.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name, Expires: timestamppb.New(time.Now().Add(time.Hour))}))
 	}
 	backup := backUp(t, s)
 
 	createFilled(t, s, "coded", "ec=2+1")
 	recode(t, s, "coded")
 	for name, redundancy := range map[string]string{"wide": "ec=4+2", "narrow": "ec=3+1"} {
-		ok(s.control.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy}))
+		ok(s.control.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy}))
 		recode(t, s, name)
 	}
-	ok(s.control.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "rewritten"}))
-	ok(s.control.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "untouched"}))
+	ok(s.control.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "rewritten"}))
+	ok(s.control.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "untouched"}))
 	refillVolume(t, s, "rewritten", 2)
 	var replaced atoll.NodeID
 	for _, set := range s.cat.State().Copysets {
@@ -139,7 +139,7 @@ func testBackupOlderThanEverything(t *testing.T) {
 			replaced = set.Nodes[0]
 		}
 	}
-	ok(s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t)}))
+	ok(s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t)}))
 	drainAway(t, s, replaced)
 	mustStop(t, s)
 
@@ -147,7 +147,7 @@ func testBackupOlderThanEverything(t *testing.T) {
 	s = r.start(cfg)
 	defer mustStop(t, s)
 	if !s.cat.State().Nodes[replaced].Up {
-		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(replaced), State: "removed", Lost: true}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(replaced), State: "removed", Lost: true}))
 	}
 	awaitReconciled(t, s)
 	for name, seed := range map[string]uint64{"coded": 1, "wide": 1, "narrow": 1, "rewritten": 2, "untouched": 1} {
@@ -170,14 +170,14 @@ func testFenceOutlastsOldBackup(t *testing.T) {
 	s := r.start(cfg)
 	names := []string{"fenced", "taken", "unlogged"}
 	for _, name := range names {
-		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20}))
-		ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: name, Id: strings.Repeat("1", 32), Host: "old"}))
+		ok(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20}))
+		ok(s.control.Volumes.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: name, Id: strings.Repeat("1", 32), Host: "old"}))
 	}
 	unlogged := clienttest.MediumID(t, s, "unlogged")
 	eventually(t, "it is closed", func() bool { return clienttest.CloseUnused(t, s, unlogged) })
 	backup := backUp(t, s)
-	ok(s.control.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: "fenced"}))
-	ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("2", 32), Host: "new", Force: true}))
+	ok(s.control.Volumes.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: "fenced"}))
+	ok(s.control.Volumes.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("2", 32), Host: "new", Force: true}))
 	rec, err := s.cat.Medium(ctx, unlogged)
 	clienttest.NoError(t, err)
 	export.RemoveAttachments(&rec, atoll.UUID{}) // A volume that cannot be opened is fenced like this.
@@ -194,7 +194,7 @@ func testFenceOutlastsOldBackup(t *testing.T) {
 			t.Errorf("%s is attached on %v: %v", name, list, err)
 		}
 	}
-	ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("3", 32), Host: "new", Exclusive: true}))
+	ok(s.control.Volumes.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("3", 32), Host: "new", Exclusive: true}))
 }
 
 // drainFirstNodes moves everything off the nodes 1 to 3, which stay in the cluster.
@@ -202,7 +202,7 @@ func drainFirstNodes(t *testing.T, s *Server) {
 	t.Helper()
 	ctx, ok := t.Context(), clienttest.Succeeds(t)
 	for id := range uint32(3) {
-		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining"}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining"}))
 	}
 	eventually(t, "drained", func() bool {
 		return !slices.ContainsFunc([]atoll.NodeID{1, 2, 3}, func(id atoll.NodeID) bool {
@@ -258,7 +258,7 @@ func testNodesNewerThanBackup(t *testing.T, writesToOld bool) {
 	backup := backUp(t, s)
 	lateCfg := r.config(3, "--roles", "node", "--join", cfg.Listen, "--token", token(t, s, 0))
 	late := r.start(lateCfg)
-	eventually(t, "nodes up", func() bool { return s.control.ActiveNodes() == 6 })
+	eventually(t, "nodes up", func() bool { return s.control.Manage.Policies.ActiveNodes() == 6 })
 	lists := rosters(t, s, 6)
 	if !writesToOld {
 		drainFirstNodes(t, s)
@@ -299,7 +299,7 @@ func testUnclaimedSegments(t *testing.T) {
 	backup := backUp(t, s)
 	lateCfg := r.config(4, "--roles", "node", "--join", cfg.Listen, "--token", token(t, s, 0))
 	late := r.start(lateCfg)
-	eventually(t, "nodes up", func() bool { return s.control.ActiveNodes() == 7 })
+	eventually(t, "nodes up", func() bool { return s.control.Manage.Policies.ActiveNodes() == 7 })
 	drainFirstNodes(t, s)
 	ids := map[string]string{}
 	for name, redundancy := range map[string]string{"plain": "", "coded": "ec=3+1", "junk": ""} {
@@ -308,10 +308,10 @@ func testUnclaimedSegments(t *testing.T) {
 		ids[name] = clienttest.MediumID(t, s, name).String()
 	}
 	clienttest.CreateVersion(t, client(t, s), "gold", "junk")
-	ok(s.control.UpdateVersion(ctx, lockRequest("junk@gold", time.Hour)))
-	ok(s.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "plain", Name: "clone"}))
+	ok(s.control.Versions.UpdateVersion(ctx, lockRequest("junk@gold", time.Hour)))
+	ok(s.control.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "plain", Name: "clone"}))
 	clienttest.CreateVersion(t, client(t, s), "gold", "clone")
-	ok(s.control.UpdateVersion(ctx, lockRequest("clone@gold", time.Hour)))
+	ok(s.control.Versions.UpdateVersion(ctx, lockRequest("clone@gold", time.Hour)))
 	ids["clone"] = clienttest.MediumID(t, s, "clone").String()
 	lists := rosters(t, s, 7)
 	mustStop(t, s)
@@ -340,15 +340,15 @@ func testUnclaimedSegments(t *testing.T) {
 	remote := remoteAdmin(t, s)
 	parent := &atollv1.DiscardSegmentsRequest{Id: ids["plain"]} // Only the log of its clone has a lock.
 	clienttest.WantError(t, clienttest.ErrorOf(remote.Cluster.DiscardSegments(ctx, parent)), atoll.ErrDenied)
-	clienttest.WantError(t, clienttest.ErrorOf(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "idle"})), atoll.ErrExist)
-	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "renamed"}))
-	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["clone"]}))
-	ok(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["coded"]}))
-	clienttest.WantError(t, clienttest.ErrorOf(s.control.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: ids["coded"]})), atoll.ErrConflict)
+	clienttest.WantError(t, clienttest.ErrorOf(s.control.Cluster.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "idle"})), atoll.ErrExist)
+	ok(s.control.Cluster.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["plain"], Name: "renamed"}))
+	ok(s.control.Cluster.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["clone"]}))
+	ok(s.control.Cluster.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["coded"]}))
+	clienttest.WantError(t, clienttest.ErrorOf(s.control.Cluster.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: ids["coded"]})), atoll.ErrConflict)
 	discard := &atollv1.DiscardSegmentsRequest{Id: ids["junk"]} // Only its log knows of the lock.
 	clienttest.WantError(t, clienttest.ErrorOf(remote.Cluster.DiscardSegments(ctx, discard)), atoll.ErrDenied)
 	ok(client(t, s).Cluster.DiscardSegments(ctx, discard))
-	clienttest.WantError(t, clienttest.ErrorOf(s.control.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["junk"]})), atoll.ErrNotExist)
+	clienttest.WantError(t, clienttest.ErrorOf(s.control.Cluster.AdoptSegments(ctx, &atollv1.AdoptSegmentsRequest{Id: ids["junk"]})), atoll.ErrNotExist)
 	for _, name := range []string{"renamed", "coded", "clone"} {
 		wantFilled(t, s, name, 1)
 	}

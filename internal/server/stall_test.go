@@ -32,16 +32,16 @@ func testStalledDrainSaysWhy(t *testing.T) {
 
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
-	if _, err := s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
+	if _, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining"}); err != nil {
+	if _, err := s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "status names the cause", func() bool {
 		return strings.Contains(strings.Join(s.monitor.Health().Reasons, "\n"), `) cannot copy "broken": no node that is up has an intact replica`)
 	})
-	if _, err := s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "broken"}); err != nil {
+	if _, err := s.control.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "broken"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the drain ends", func() bool {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -41,7 +41,7 @@ func testStopPausedNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 			for id := range w.paused {
-				if _, err := s.control.Inject(t.Context(), atoll.NodeID(id+1), w.fault, 0); err != nil {
+				if _, err := s.control.Demo.Inject(t.Context(), &atollv1.InjectRequest{Node: uint32(id + 1), Fault: w.fault}); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -50,17 +50,17 @@ func testStorm(t *testing.T) {
 	}
 	wg.Wait()
 	b := first.control
-	list, err := b.Volumes(ctx, "", 1000)
+	list, err := b.Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, v := range list {
-		r, err := b.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: v.Name})
+	for _, v := range list.Volumes {
+		r, err := b.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: v.Name})
 		if err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 			t.Errorf("check %s: %v %v", v.Name, r, err)
 		}
 	}
-	t.Logf("%d volumes are left", len(list))
+	t.Logf("%d volumes are left", len(list.Volumes))
 }
 
 // stormLimit is the longest that a call may take: waiting for another owner's
@@ -97,33 +97,33 @@ func (w *stormer) step(ctx context.Context) (string, error) {
 	name, other := w.name(), w.name()
 	switch op := w.rng.IntN(12); op {
 	case 0, 1:
-		_, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20})
+		_, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20})
 		return "create " + name, err
 	case 2, 3:
 		return "write " + name, w.write(ctx, name)
 	case 4:
-		_, err := b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}})
+		_, err := b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}})
 		return "backup " + name, err
 	case 5:
-		_, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: name, Name: other})
+		_, err := b.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: name, Name: other})
 		return "clone " + name + " to " + other, err
 	case 6:
-		_, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: name + "@last"})
+		_, err := b.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: name + "@last"})
 		return "restore " + name, err
 	case 7:
-		_, err := b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name, All: true})
+		_, err := b.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name, All: true})
 		return "delete versions of " + name, err
 	case 8:
-		_, err := b.Rename(ctx, &atollv1.RenameRequest{From: name, To: other, Replace: w.rng.IntN(2) == 0})
+		_, err := b.Names.Rename(ctx, &atollv1.RenameRequest{From: name, To: other, Replace: w.rng.IntN(2) == 0})
 		return "rename " + name + " to " + other, err
 	case 9:
-		_, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: w.rng.IntN(2) == 0})
+		_, err := b.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: w.rng.IntN(2) == 0})
 		return "delete " + name, err
 	case 10:
-		_, err := b.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: name, NewPath: other})
+		_, err := b.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: name, NewPath: other})
 		return "bring back " + name, err
 	default:
-		_, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: name, All: true})
+		_, err := b.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: name, All: true})
 		return "list " + name, err
 	}
 }

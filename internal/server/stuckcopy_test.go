@@ -48,10 +48,10 @@ func TestRuleOutlastsStuckCheckpoint(t *testing.T) {
 		create("whole")
 		noError(t, stuck.WriteAt(ctx, block, 0, true))
 
-		must(first.control.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
-		must(first.control.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "every=1m:10"}))
+		must(first.control.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+		must(first.control.Remotes.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "every=1m:10"}))
 		time.Sleep(7 * time.Minute)
-		list, err := first.control.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		list, err := first.control.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		noError(t, err)
 		copies := map[string]int{}
 		for _, c := range list.Copies {

@@ -49,7 +49,7 @@ func testNBDEndsWithItsToken(t *testing.T) {
 	url, readEnded := connect(leaving)
 
 	eventually(t, "the drain begins", func() bool {
-		return errorOf(first.control.DrainHost(ctx, &atollv1.DrainHostRequest{Host: "leaving", Remove: true})) == nil
+		return errorOf(first.control.Hosts.DrainHost(ctx, &atollv1.DrainHostRequest{Host: "leaving", Remove: true})) == nil
 	})
 	eventually(t, "the connection ends", func() bool { return readEnded() != nil })
 	if _, err := virtualtest.DialNBD(ctx, url, nbd.DialOptions{}); !errors.Is(err, atoll.ErrDenied) {

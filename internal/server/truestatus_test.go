@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
@@ -48,7 +50,7 @@ func testDeletedSegmentFilesAreRepaired(t *testing.T) {
 		t.Errorf("two of three replicas are missing, and status says %+v", s.monitor.Health())
 	}
 	eventually(t, "the replicas are back", func() bool { return whole() && !listsProblem(s, "node-incomplete") })
-	r, err := s.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "vm", ReadAll: true})
+	r, err := s.control.Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "vm", ReadAll: true})
 	if err != nil || r.DamagedBytes > 0 || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("a check after the repair: %v, %v", r, err)
 	}
@@ -71,7 +73,7 @@ func testStatusNamesWhatIsSaturated(t *testing.T) {
 	put(t, dev, 0, 4096, 1)
 	inject := func(fault string) {
 		for id := range atoll.NodeID(3) {
-			if _, err := s.control.Inject(ctx, id+1, fault, 1100*time.Millisecond); err != nil {
+			if _, err := s.control.Demo.Inject(ctx, &atollv1.InjectRequest{Node: uint32(id + 1), Fault: fault, Delay: durationpb.New(1100 * time.Millisecond)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -105,7 +107,7 @@ func testLogRecordIsRetried(t *testing.T) {
 	s, ctx := start(t, ownDisks(t), Options{Demo: true}), t.Context()
 	defer mustStop(t, s)
 	inject := func(fault string) {
-		if _, err := s.control.Inject(ctx, 3, fault, 0); err != nil {
+		if _, err := s.control.Demo.Inject(ctx, &atollv1.InjectRequest{Node: 3, Fault: fault}); err != nil {
 			t.Fatal(err)
 		}
 	}

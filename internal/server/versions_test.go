@@ -19,7 +19,6 @@ import (
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/ingest"
 	"github.com/atollstore/atoll/internal/primary/naming"
-	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -111,7 +110,7 @@ func testVersions(t *testing.T) {
 		!strings.Contains(text, `atoll_media_versions{name="dir/disk1",state="visible",type="volume"}`) {
 		t.Error("metrics of versions are missing")
 	}
-	if r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "dir/disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
+	if r, err := s.control.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "dir/disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("check: %v %v", r, err)
 	}
 }
@@ -248,10 +247,10 @@ func testClones(t *testing.T) {
 	}
 	eventually(t, "flattened", func() bool {
 		got, err := c.Tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
-		if err != nil || got.State == service.TaskFailed {
+		if err != nil || got.State == api.TaskFailed {
 			t.Fatalf("task %v %v", got, err)
 		}
-		return got.State == service.TaskDone && got.Done == got.Total && got.Total > 0
+		return got.State == api.TaskDone && got.Done == got.Total && got.Total > 0
 	})
 	if all, err := c.Tasks.ListTasks(ctx, &atollv1.ListTasksRequest{}); err != nil || len(all.Tasks) != 1 {
 		t.Errorf("tasks %v %v", all, err)
@@ -321,7 +320,7 @@ func testImports(t *testing.T) {
 		if at(t, dev, 4096) != 1 || dev.Size() != 64<<20 {
 			t.Errorf("after an import that was taken back: %d, %d bytes", at(t, dev, 4096), dev.Size())
 		}
-		l, err := s.control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1", All: true})
+		l, err := s.control.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1", All: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -392,7 +391,7 @@ func testImports(t *testing.T) {
 func committed(t *testing.T, s *Server) {
 	ctx := t.Context()
 	b := s.control
-	r, err := b.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk1", From: "next"})
+	r, err := b.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk1", From: "next"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -536,7 +535,7 @@ func testImportAbortUnderWrites(t *testing.T) {
 		_ = importer.Close()
 		export.Release(dev)
 	}
-	if r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
+	if r, err := s.control.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("check: %v %v", r, err)
 	}
 }

@@ -21,7 +21,7 @@ func testNewVersionIsReadableEverywhere(t *testing.T) {
 	dev := open(t, first, "disk")
 	for i := 1; i <= 10; i++ {
 		fill(t, dev, 4, true)
-		if _, err := first.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"disk"}}); err != nil {
+		if _, err := first.control.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"disk"}}); err != nil {
 			t.Fatal(err)
 		}
 		verify(t, open(t, second, fmt.Sprint("disk@", i)), 4)

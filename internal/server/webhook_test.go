@@ -92,7 +92,7 @@ func TestWebhookOutlastsFailuresAndItsLeader(t *testing.T) {
 		eventually(t, "status shows the failure", failing)
 		events, _, err := second.cat.Events(t.Context(), "")
 		clienttest.NoError(t, err)
-		forUser, err := second.control.Config(api.WithCaller(t.Context(), api.Caller{Name: "alice"}))
+		forUser, err := second.control.Cluster.GetConfig(api.WithCaller(t.Context(), api.Caller{Name: "alice"}), nil)
 		clienttest.NoError(t, err)
 		seen := fmt.Sprint(events, statusOf(t, second), forUser)
 		if strings.Contains(seen, webhookSecret) || strings.Contains(seen, receiver.addr) {
@@ -123,7 +123,7 @@ func TestWebhookLearnsOfALostQuorum(t *testing.T) {
 		defer store.Close()
 		s := start(t, testConfig(t, testDir(t)), Options{Machine: Machine{Store: store.Client("s")}})
 		defer mustStop(t, s)
-		succeeds(t)(s.control.SetConfig(t.Context(), receiver.setting()))
+		succeeds(t)(s.control.Cluster.SetConfig(t.Context(), receiver.setting()))
 		store.Cut("s", true)
 		receiver.await(t, health.StatusFiring, "catalog-no-quorum")
 		store.Cut("s", false)
@@ -136,12 +136,12 @@ func TestWebhookIsRefused(t *testing.T) {
 	virtualtest.Run(t, func(t *testing.T) {
 		receiver, cfg := startWebhookReceiver(t), testConfig(t, testDir(t))
 		s, valid := start(t, cfg, Options{}), receiver.setting().Value
-		clienttest.WantError(t, s.control.Authorize(t.Context(), api.Caller{Name: "alice"}, receiver.setting()), atoll.ErrDenied)
+		clienttest.WantError(t, s.control.Gate.Authorize(t.Context(), api.Caller{Name: "alice"}, receiver.setting()), atoll.ErrDenied)
 		for url, want := range map[string]error{
 			valid[len("http://"):]: atoll.ErrInvalid, "s" + valid: atoll.ErrInvalid,
 			valid + " ": atoll.ErrInvalid, valid + "%": atoll.ErrInvalid, valid + strings.Repeat("a", 2048): atoll.ErrInvalid,
 		} {
-			_, err := s.control.SetConfig(t.Context(), &atollv1.SetConfigRequest{Name: "webhook", Value: url})
+			_, err := s.control.Cluster.SetConfig(t.Context(), &atollv1.SetConfigRequest{Name: "webhook", Value: url})
 			clienttest.WantError(t, err, want)
 			if strings.Contains(fmt.Sprint(err), webhookSecret) {
 				t.Errorf("the error has the URL: %v", err)

@@ -76,12 +76,12 @@ func testCopiesOfALostCluster(t *testing.T) {
 		if status, page := clienttest.Send(t, s, "carol", "GET", "/fs/photos@1@vault:/0/", "", "Accept", "text/html"); status != http.StatusOK {
 			t.Errorf("the directory's page: %d %s", status, page)
 		}
-		ok(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "saved", Kind: "fs"}))
+		ok(s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "saved", Kind: "fs"}))
 		clienttest.Send(t, s, "carol", "COPY", "/fs/photos@1@vault:/0/1", "", "Destination", "/fs/saved:/back")
 		wantFile(t, s, "/fs/saved:/back", contents(1, size))
 	})
 	t.Run("refusals", func(t *testing.T) {
-		ok(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Owner: "alice"}))
+		ok(s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Owner: "alice"}))
 		for _, c := range []struct {
 			user, name string
 			action     auth.Action

@@ -60,7 +60,7 @@ func contents(number, size int) []byte {
 // createFiles creates the file system "photos" with the files /THOUSAND/NUMBER.
 func createFiles(t *testing.T, s *server.Server, count, size int) {
 	t.Helper()
-	clienttest.Succeeds(t)(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Replicas: 1}))
+	clienttest.Succeeds(t)(s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Replicas: 1}))
 	engine, release := clienttest.OpenEngine(t, s, catalog.KindFS, "photos")
 	defer release()
 	c := engine.(*fs.FS).Attach(fs.ClientOptions{})

@@ -125,7 +125,7 @@ func (g *Manager) recordConflict(ctx context.Context, m catalog.Mirror, judged s
 	return current, err
 }
 
-// ReportMirror implements api.Mirrors.
+// ReportMirror implements MirrorService.
 func (g *Manager) ReportMirror(ctx context.Context, r *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
 	conflict := catalog.MirrorConflict(r.Problem)
 	if _, ok := (catalog.Mirror{Conflict: conflict}).Problem(); !ok && conflict != "" {

@@ -25,7 +25,7 @@ import (
 // undoLimit bounds the time that a failed command takes to roll back.
 const undoLimit = 2 * time.Minute
 
-// CreateMirror implements api.Mirrors.
+// CreateMirror implements MirrorService.
 func (g *Manager) CreateMirror(ctx context.Context, r *atollv1.CreateMirrorRequest) (*atollv1.Mirror, error) {
 	m := catalog.Mirror{Name: r.Name, Interval: DefaultInterval, Role: catalog.MirrorFollower, Since: time.Now().UTC()}
 	if r.Interval != nil {
@@ -38,7 +38,7 @@ func (g *Manager) CreateMirror(ctx context.Context, r *atollv1.CreateMirrorReque
 	if err != nil {
 		return nil, err
 	}
-	policy, err := g.opts.Control.PolicyFor(r.Redundancy)
+	policy, err := g.opts.Policies.Redundancy(r.Redundancy, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoLimit)
 		defer cancel()
 		for _, rec := range recs[:created] {
-			_, failed := g.opts.Control.DeleteVolume(undo, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
+			_, failed := g.opts.Remover.DeleteVolume(undo, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
 			err = errors.Join(err, failed)
 		}
 	}
@@ -204,7 +204,7 @@ func layoutMessage(l ingest.Layout) *atollv1.MirrorLayout {
 	return &atollv1.MirrorLayout{Kind: string(l.Kind), SizeBytes: l.Size, Level: int32(l.Level), Keyspace: string(l.Keyspace), ImageSize: l.ImageSize}
 }
 
-// ShareMirror implements api.Mirrors. It may be repeated.
+// ShareMirror implements MirrorService. It may be repeated.
 func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error) {
 	m := catalog.Mirror{Name: r.Name, ID: mediaset.NewID(), Peer: r.Peer, Interval: r.Interval.AsDuration(), Role: catalog.MirrorSource, Since: time.Now().UTC()}
 	if err := checkNew(m, r.Media); err != nil {
@@ -269,7 +269,7 @@ func (g *Manager) refuseShared(m catalog.Mirror, names []string) error {
 	return nil
 }
 
-// RemoveMirror implements api.Mirrors.
+// RemoveMirror implements MirrorService.
 func (g *Manager) RemoveMirror(ctx context.Context, r *atollv1.RemoveMirrorRequest) (*atollv1.RemoveMirrorResponse, error) {
 	m, err := g.find(ctx, r.Name, r.Id)
 	if err != nil {
@@ -324,7 +324,7 @@ func (g *Manager) remove(ctx context.Context, m catalog.Mirror) error {
 			err = nil
 		case err != nil:
 		case m.Discard && m.Current().ID == "" && mediaset.Mirrored(rec): // The medium never had a whole version.
-			_, err = g.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String()})
+			_, err = g.opts.Remover.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String()})
 		default:
 			_, err = g.step(ctx, m, &atollv1.StepMirrorRequest{Index: int32(i)})
 		}

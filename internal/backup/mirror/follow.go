@@ -21,7 +21,7 @@ import (
 // maxRounds bounds how many snapshots one sync receives before it gets one that was made for it.
 const maxRounds = 8
 
-// SyncMirror implements api.Mirrors.
+// SyncMirror implements MirrorService.
 func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
 	restart := r.Restart || r.Full

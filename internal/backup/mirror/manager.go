@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/route"
 )
@@ -30,32 +31,22 @@ const (
 	maxInterval     = 30 * 24 * time.Hour
 )
 
-// Control is the part of the control API that mirrors use.
-type Control interface {
-	CreateVersion(context.Context, *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error)
-	DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
-	// PolicyFor returns the policy of a new medium that asks for a redundancy, or for none.
-	PolicyFor(redundancy string) (catalog.Policy, error)
-	// CheckReserved refuses a name that is reserved for another user than owner.
-	CheckReserved(ctx context.Context, path, owner string) error
-	// EnsureUser returns the user with u's name, and creates u if there is none.
-	EnsureUser(ctx context.Context, u catalog.User) (catalog.User, error)
-}
-
 // Options are what a Manager needs.
 type Options struct {
-	Catalog *catalog.Catalog
-	Media   *mediaset.Set
-	Router  *route.Router
-	Control Control
-	Memory  *budget.Pool
+	Catalog  *catalog.Catalog
+	Media    *mediaset.Set
+	Router   *route.Router
+	Policies *manage.Policies
+	Versions *manage.Versions
+	Remover  *manage.Remover
+	Memory   *budget.Pool
 	// Background paces the reading of pages for a follower.
 	Background *qos.Background
 	// Session returns the server's present session.
 	Session func() *catalog.Session
 	// Leads reports whether this server is the elected controller.
 	Leads func() bool
-	// Note, unless nil, records an event.
+	// Note records an event.
 	Note func(context.Context, catalog.Event)
 	Log  *slog.Logger
 }
@@ -79,8 +70,6 @@ type Manager struct {
 		pending  map[string]sighting  // pending maps a mirror's name to the last snapshot that began to arrive here.
 	}
 }
-
-var _ api.Mirrors = (*Manager)(nil)
 
 // New returns a manager that does not follow yet.
 func New(o Options) *Manager {
@@ -183,7 +172,7 @@ func pendingBytes(m catalog.Mirror) (n int64) {
 	return n
 }
 
-// ListMirrors implements api.Mirrors.
+// ListMirrors implements MirrorService.
 func (g *Manager) ListMirrors(ctx context.Context, r *atollv1.ListMirrorsRequest) (*atollv1.ListMirrorsResponse, error) {
 	all := g.cat.State().Mirrors
 	if r.Name != "" { // Another cluster decides by this answer, so it must not lag (MR5).
@@ -204,7 +193,7 @@ func (g *Manager) ListMirrors(ctx context.Context, r *atollv1.ListMirrorsRequest
 	return out, nil
 }
 
-// UpdateMirror implements api.Mirrors.
+// UpdateMirror implements MirrorService.
 func (g *Manager) UpdateMirror(ctx context.Context, r *atollv1.UpdateMirrorRequest) (*atollv1.Mirror, error) {
 	interval := r.Interval.AsDuration()
 	if err := checkInterval(interval); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // accountOf returns catalog.User.Account for a name, or "" if no user has it.
@@ -31,7 +32,7 @@ func (g *Manager) checkOwner(ctx context.Context, medium, owner, account string)
 		return api.WithHint(fmt.Errorf("its owner %q is another person here, who uses single sign-on: %w", owner, atoll.ErrDenied),
 			"give the medium another owner at the source, or remove that user here")
 	}
-	return g.opts.Control.CheckReserved(ctx, medium, owner)
+	return naming.CheckReserved(ctx, g.cat, medium, owner)
 }
 
 // ensureOwner returns the user who gets an owner's keys at a promotion, and creates a missing one. The keys of a user of
@@ -45,7 +46,7 @@ func (g *Manager) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.M
 		}
 		u.Strict, u.SignOn.Suspended = true, "the user has not signed in since the promotion"
 	}
-	u, err := g.opts.Control.EnsureUser(ctx, u)
+	u, err := g.ensureUser(ctx, u)
 	if err == nil && o.Account != "" && u.Account() != o.Account {
 		err = fmt.Errorf("user %q is not the account of single sign-on that has this name in the other cluster: %w", o.Name, atoll.ErrDenied)
 	}
@@ -74,4 +75,25 @@ func (g *Manager) confine(ctx context.Context, m catalog.Mirror, k *catalog.Acce
 		return fmt.Errorf("access key %s: user %q owns no bucket of the mirror: %w", k.ID, u.Name, atoll.ErrDenied)
 	}
 	return nil
+}
+
+// ensureUser returns the user with u's name, and creates u if there is none.
+func (g *Manager) ensureUser(ctx context.Context, u catalog.User) (catalog.User, error) {
+	have, err := g.cat.User(ctx, u.Name)
+	if !errors.Is(err, atoll.ErrNotExist) {
+		return have, err
+	}
+	if err := naming.CheckForeignUser(ctx, g.cat, u); err != nil {
+		return catalog.User{}, err
+	}
+	if have, err = g.cat.ImportUser(ctx, u); errors.Is(err, atoll.ErrExist) {
+		return g.cat.User(ctx, u.Name)
+	}
+	if err == nil {
+		g.opts.Note(ctx, catalog.CallEvent(u.Name, "", "create user for a mirror's buckets"))
+	}
+	if errors.Is(err, catalog.ErrNameOwns) { // The promotion goes on, so only this says why the keys do not work.
+		g.opts.Note(ctx, catalog.CallEvent(u.Name, "", "create no user for a mirror's buckets, and activate none of its keys: other media belong to that name"))
+	}
+	return have, err
 }

@@ -92,7 +92,7 @@ func (g *Manager) rollBack(ctx context.Context, m catalog.Mirror, command string
 	return err
 }
 
-// DemoteMirror implements api.Mirrors. It may be repeated.
+// DemoteMirror implements MirrorService. It may be repeated.
 func (g *Manager) DemoteMirror(ctx context.Context, r *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
 	if err == nil && m.Role != catalog.MirrorFollower {
@@ -137,7 +137,7 @@ func (g *Manager) demote(ctx context.Context, m catalog.Mirror) (finish func(*ca
 	}, nil
 }
 
-// PromoteMirror implements api.Mirrors. It may be repeated.
+// PromoteMirror implements MirrorService. It may be repeated.
 func (g *Manager) PromoteMirror(ctx context.Context, r *atollv1.PromoteMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
 	if err == nil && m.Role != catalog.MirrorSource {
@@ -233,7 +233,7 @@ func suggestForce(m catalog.Mirror, err error) error {
 		"atoll mirror promote "+m.Name+" --force", m.Current().Time.UTC().Format(time.DateTime+" MST")))
 }
 
-// ResyncMirror implements api.Mirrors.
+// ResyncMirror implements MirrorService.
 func (g *Manager) ResyncMirror(ctx context.Context, r *atollv1.ResyncMirrorRequest) (*atollv1.ResyncMirrorResponse, error) {
 	m, err := g.find(ctx, r.Name, "")
 	if err != nil {

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
@@ -90,7 +92,7 @@ func appendSnapshot(m *catalog.Mirror, versions []uint64) {
 	}
 }
 
-// ExchangeMirror implements api.Mirrors.
+// ExchangeMirror implements MirrorService.
 func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
 	m, err := g.find(ctx, r.Name, r.Id)
 	if err != nil {
@@ -153,7 +155,7 @@ func (g *Manager) makeSnapshot(ctx context.Context, m catalog.Mirror) (catalog.M
 		}
 		q.Media = append(q.Media, rec.Name)
 	}
-	made, err := g.opts.Control.CreateVersion(ctx, q)
+	made, err := g.opts.Versions.CreateVersion(ctx, q)
 	if errors.Is(err, atoll.ErrNotExist) { // The follower would take ErrNotExist for the mirror's end.
 		err = fmt.Errorf("%v: %w", err, atoll.ErrConflict)
 	}
@@ -211,8 +213,9 @@ func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, sn
 	return r, naming.Named(err, rec)
 }
 
-// GetMirrorPages implements api.Mirrors.
-func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesRequest, send func(*atollv1.GetMirrorPagesResponse) error) error {
+// GetMirrorPages implements MirrorService.
+func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesRequest, out *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
+	send := api.PageSender(ctx, out)
 	m, err := g.find(ctx, r.Name, r.Id)
 	if err != nil {
 		return err

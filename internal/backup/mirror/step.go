@@ -85,7 +85,7 @@ func (g *Manager) align(ctx context.Context, m catalog.Mirror) ([]held, error) {
 	return eachMedium(m, func(i int32) (held, error) { return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i}) })
 }
 
-// StepMirror implements api.Mirrors.
+// StepMirror implements MirrorService.
 func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()

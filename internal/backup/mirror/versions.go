@@ -29,8 +29,6 @@ const (
 	propOrigin = propPrefix + "origin"
 	// propShared says in which mirror, and since which change of its roles, the source has listed this version (MR10).
 	propShared = propPrefix + "shared"
-	// PropProtected says that the version is protected only because the source's is.
-	PropProtected = propPrefix + "protected"
 )
 
 // renewalPart is the fraction of the cluster's cap after which a capped lock is renewed.
@@ -229,14 +227,14 @@ func followProtection(v *medium.Version, protected bool) (changed bool) {
 	if protected {
 		if changed = v.Flags&medium.FlagProtected == 0; changed {
 			v.Flags |= medium.FlagProtected
-			setProp(v, PropProtected, "true")
+			setProp(v, ingest.PropMirrorProtected, "true")
 		}
 		return changed
 	}
-	if v.Props[PropProtected] != "" {
+	if v.Props[ingest.PropMirrorProtected] != "" {
 		v.Flags &^= medium.FlagProtected
 	}
-	return setProp(v, PropProtected, "")
+	return setProp(v, ingest.PropMirrorProtected, "")
 }
 
 // removed returns the numbers of the versions that the source has had and deleted, except those that
@@ -244,7 +242,7 @@ func followProtection(v *medium.Version, protected bool) (changed bool) {
 func (src sourceVersions) removed(tenure string, id atoll.MediumID, st medium.State) (numbers []uint64) {
 	for i := range st.Versions {
 		v := &st.Versions[i]
-		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[PropProtected] == ""
+		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[ingest.PropMirrorProtected] == ""
 		if !v.Hidden() && v.Props[propShared] == tenure && src[localID(id, v)] == nil && !protectedHere {
 			numbers = append(numbers, v.Number)
 		}

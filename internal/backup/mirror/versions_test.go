@@ -45,7 +45,7 @@ func TestListOfVersionsIsChecked(t *testing.T) {
 
 // A copy has the user's properties, but belongs to no schedule.
 func TestPropertiesOfCopy(t *testing.T) {
-	props := copyProps(&atollv1.Version{Properties: map[string]string{"a": "b", "schedule": "daily", "schedule-time": "now", PropProtected: "true"}})
+	props := copyProps(&atollv1.Version{Properties: map[string]string{"a": "b", "schedule": "daily", "schedule-time": "now", ingest.PropMirrorProtected: "true"}})
 	if len(props) != 2 || props["a"] != "b" || props[propOrigin] == "" {
 		t.Errorf("the copy has %v", props)
 	}
@@ -58,7 +58,7 @@ func TestRemovedVersions(t *testing.T) {
 		{Number: 2, Props: map[string]string{propOrigin: "a/2/0", propShared: "earlier"}},
 		{Number: 3, Props: map[string]string{propOrigin: "a/3/0", propShared: "this"}},
 		{Number: 4, Props: map[string]string{propShared: "this"}, Flags: medium.FlagProtected},
-		{Number: 5, Props: map[string]string{propShared: "this", PropProtected: "true"}, Flags: medium.FlagProtected},
+		{Number: 5, Props: map[string]string{propShared: "this", ingest.PropMirrorProtected: "true"}, Flags: medium.FlagProtected},
 		{Number: 6, Props: map[string]string{propShared: "this"}, Flags: medium.FlagDeleting},
 	}}
 	if got := (sourceVersions{}).removed("this", 7, st); !slices.Equal(got, []uint64{3, 5}) {

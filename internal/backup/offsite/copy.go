@@ -184,12 +184,12 @@ func (r *Runner) recordFailure(ctx context.Context, j *job, failure error, retry
 func (r *Runner) deleteSuperseded(ctx context.Context, rec catalog.Medium, j *job) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	list, err := r.opts.Control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+	list, err := r.opts.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
 	needed := r.cat.State().VersionsForRemotes(rec.ID)
 	for _, v := range list.GetVersions() {
 		ours := v.MediumId == rec.ID.String() && v.Properties[PropMadeFor] == j.Remote && v.Name == "" && !v.Protected && !v.Release
 		if ours && v.Number < j.Version && !needed[v.Number] && err == nil {
-			_, err = r.opts.Control.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: fmt.Sprintf("%s@%d", rec.Name, v.Number)})
+			_, err = r.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: fmt.Sprintf("%s@%d", rec.Name, v.Number)})
 		}
 	}
 	if err != nil {

@@ -1,6 +1,6 @@
 // Package offsite copies versions of media to the stores that administrators have defined as
 // remotes, and restores them. Package remote has the stores' format; this one decides what is
-// copied when, and by which server.
+// copied when, and by which server. A Restorer plans a restore and starts its jobs.
 //
 // All long work is a job in the catalog (catalog.RemoteJob). Every server has a Runner, which
 // runs the jobs that name its process, and takes over those whose process is gone. The leader's

@@ -85,7 +85,7 @@ func TestNoLocksUnderWrongClocks(t *testing.T) {
 
 func TestLocksMarkVersions(t *testing.T) {
 	locked := func(number uint64, until, schedule string) medium.Version {
-		props := map[string]string{medium.PropLock: "2026-01-01T00:00:00Z " + until + "T00:00:00Z", propSchedule: schedule}
+		props := map[string]string{medium.PropLock: "2026-01-01T00:00:00Z " + until + "T00:00:00Z", medium.PropMadeBy: schedule}
 		return medium.Version{Number: number, Flags: medium.FlagLocked, Props: props}
 	}
 	versions := []medium.Version{locked(1, "2026-01-02", ""), locked(2, "2026-02-01", ""), locked(3, "2026-02-01", "daily")}

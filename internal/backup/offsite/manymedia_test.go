@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/backup/offsite"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -156,7 +155,7 @@ func changeDuringSnapshot(t *testing.T, changes int, split bool) {
 			time.Sleep(3 * time.Second)
 			resume()
 		})
-		versions, errs := s.Control().(offsite.Control).SnapshotAvailable(t.Context(), media, "for a test", nil)
+		versions, errs := s.Control().Manage.Versions.SnapshotAvailable(t.Context(), media, "for a test", nil)
 		writer.Wait()
 		s.ok(nil, errors.Join(errs...))
 		for i, v := range versions[:changes+1] {
@@ -178,7 +177,7 @@ func (s *site) snapshot(ctx context.Context, names []string) ([]*atollv1.Version
 	for _, name := range names {
 		media = append(media, s.record(name))
 	}
-	return s.Control().(offsite.Control).SnapshotAvailable(ctx, media, "for a test", nil)
+	return s.Control().Manage.Versions.SnapshotAvailable(ctx, media, "for a test", nil)
 }
 
 // If one of the two media in use takes no version, the others still form a group.
@@ -193,7 +192,7 @@ func TestLargeSnapshotWithFailingMedium(t *testing.T) {
 		for _, name := range names[1:] {
 			media = append(media, s.record(name))
 		}
-		versions, errs := s.Control().(offsite.Control).SnapshotAvailable(t.Context(), media, "for a test", nil)
+		versions, errs := s.Control().Manage.Versions.SnapshotAvailable(t.Context(), media, "for a test", nil)
 		s.ok(nil, errors.Join(errs[1:]...))
 		group := mediaset.CopyGroup("all", len(media), versions)
 		if events := s.splitEvents(); errs[0] == nil || group.ID == "" || len(events) > 0 {
@@ -218,7 +217,7 @@ func TestLargeSnapshotOfSeveralInstants(t *testing.T) {
 // A schedule does not wait for another large snapshot, because that would hold up all other schedules.
 func TestScheduleDoesNotAwaitLargeSnapshot(t *testing.T) {
 	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
-		control, ended := s.Control().(offsite.Control), make(chan struct{})
+		control, ended := s.Control().Manage.Versions, make(chan struct{})
 		resume := s.Media().DelayOpening(s.record(names[len(names)-1]).ID)
 		go func() { s.snapshot(t.Context(), names); close(ended) }()
 		clienttest.Eventually(t, "the first snapshot", control.TakesLargeSnapshot)

@@ -38,7 +38,7 @@ func markOf(v medium.Version, release uint64, now time.Time) Mark {
 		Version: versionName(v), Name: v.Name, Protected: v.Flags&medium.FlagProtected != 0, Release: v.Number == release,
 		LockedUntil: lockedUntil(v, now),
 	}
-	automatic := v.Props[propSchedule] != "" || v.Props[propCopy] != "" // A restore brings back a schedule's versions too.
+	automatic := v.Props[medium.PropMadeBy] != "" || v.Props[propCopy] != "" // A restore brings back a schedule's versions too.
 	m.Temporary = automatic && !m.LockedUntil.IsZero() && !m.chosen()
 	return m
 }

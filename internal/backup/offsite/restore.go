@@ -59,10 +59,10 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 		return err
 	}
 	if c.Meta.Quota > 0 {
-		_, err = r.opts.Control.SetQuota(ctx, &atollv1.SetQuotaRequest{Name: rec.Name, Bytes: c.Meta.Quota})
+		_, err = r.opts.Records.SetQuota(ctx, &atollv1.SetQuotaRequest{Name: rec.Name, Bytes: c.Meta.Quota})
 	}
 	if c.Meta.Schedule != "" && err == nil {
-		_, err = r.opts.Control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: rec.Name, Schedule: c.Meta.Schedule})
+		_, err = r.opts.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: rec.Name, Schedule: c.Meta.Schedule})
 	}
 	if leftOut > 0 && err == nil {
 		return fmt.Errorf("%q is restored, but without %d of its earlier versions: %w", rec.Name, leftOut, atoll.ErrCorrupt)
@@ -175,6 +175,6 @@ func (r *Runner) removeIncomplete(ctx context.Context, j *job) error {
 	if err != nil || settings.Incomplete.Of(rec) == "" {
 		return err
 	}
-	_, err = r.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
+	_, err = r.opts.Remover.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
 	return err
 }

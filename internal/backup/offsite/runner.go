@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/periodic"
 	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
@@ -41,24 +42,24 @@ const (
 	maxNotes = 20
 )
 
-// Control is the part of the control API that jobs use.
-type Control interface {
+// Versions is the part of manage.Versions that jobs use.
+type Versions interface {
 	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
 	// TakesLargeSnapshot reports whether this server is taking a snapshot of more media than it keeps open.
 	TakesLargeSnapshot() bool
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
-	DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
 	SetSchedule(context.Context, *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error)
-	SetQuota(context.Context, *atollv1.SetQuotaRequest) (*atollv1.Quota, error)
 }
 
 // Options are what a runner needs.
 type Options struct {
-	Catalog *catalog.Catalog
-	Media   *mediaset.Set
-	Control Control
-	Jobs    *periodic.Runner // Jobs runs the leader's periodic work.
+	Catalog  *catalog.Catalog
+	Media    *mediaset.Set
+	Versions Versions
+	Records  *manage.Records
+	Remover  *manage.Remover
+	Jobs     *periodic.Runner // Jobs runs the leader's periodic work.
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
 	Leads   func() bool
@@ -215,7 +216,7 @@ func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 	}
 	for ; free > 0 && len(r.due) > 0; r.due = r.due[1:] {
 		// The copy of a rule opens its medium to delete a version, which a large snapshot would take for a change.
-		if r.due[0].Kind == catalog.JobCopy && r.due[0].Rule != "" && r.opts.Control.TakesLargeSnapshot() {
+		if r.due[0].Kind == catalog.JobCopy && r.due[0].Rule != "" && r.opts.Versions.TakesLargeSnapshot() {
 			continue
 		}
 		if j, is := st.RemoteJobs.Lookup(r.due[0].ID); is && j.Active() && j.Process == r.due[0].Process && j.Failures == r.due[0].Failures {

@@ -246,7 +246,7 @@ func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failu
 		return err
 	}
 	begun := r.cat.Clock().Now().UTC()
-	versions, errs := r.opts.Control.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
+	versions, errs := r.opts.Versions.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
 	group := mediaset.CopyGroup(rule.Name, size, versions)
 	if group.ID == "" {
 		failure = errors.New("its media could not take versions at one instant, and are copied separately; split the rule")

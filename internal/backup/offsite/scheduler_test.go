@@ -16,7 +16,7 @@ import (
 
 // slowControl takes versions of one medium, but only after ready is closed.
 type slowControl struct {
-	Control
+	Versions
 	ready chan struct{}
 }
 
@@ -33,7 +33,7 @@ func (c slowControl) SnapshotAvailable(ctx context.Context, _ []catalog.Medium, 
 func TestLeadStartsRulesAndSchedules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, ctx, control := newVault(t, "a", "b", "ruled"), t.Context(), slowControl{ready: make(chan struct{})}
-		v.opts.Control, v.opts.Leads = control, func() bool { return true }
+		v.opts.Versions, v.opts.Leads = control, func() bool { return true }
 		v.opts.Jobs = &periodic.Runner{Log: v.opts.Log, HasQuorum: v.opts.Leads}
 		snapshot := func(version uint64) {
 			group := catalog.CopyGroup{Series: catalog.ScheduleSeries(time.Hour), ID: fmt.Sprint(version), Size: 2}

@@ -38,7 +38,7 @@ func newSite(t *testing.T, store string, flags ...string) *site {
 }
 
 func (s *site) create(name string, size int) {
-	s.ok(s.Control().CreateVolume(s.t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: int64(size), Replicas: 1}))
+	s.ok(s.Control().Volumes.CreateVolume(s.t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: int64(size), Replicas: 1}))
 }
 
 func (s *site) clone(source string, names ...string) {
@@ -48,7 +48,7 @@ func (s *site) clone(source string, names ...string) {
 }
 
 func (s *site) purge(name string) {
-	s.ok(s.Control().DeleteVolume(s.t.Context(), &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
+	s.ok(s.Control().Volumes.DeleteVolume(s.t.Context(), &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
 }
 
 // noise returns new, incompressible bytes.

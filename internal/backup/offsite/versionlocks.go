@@ -13,9 +13,6 @@ import (
 
 // A copy records the lock of its version, and a restore sets it again. This has nothing to do with the store's Object Lock.
 
-// propSchedule is maintenance.PropMadeBy, the property of the versions that a schedule has taken.
-const propSchedule = "schedule"
-
 // maxRestoredLock bounds the locks that a restore sets. Nobody has confirmed a longer one, and whoever can write to
 // a plaintext store can choose the dates.
 const maxRestoredLock = 366 * 24 * time.Hour

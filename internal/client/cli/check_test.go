@@ -47,7 +47,7 @@ func (f *checkServer) ListTrash(context.Context, *atollv1.ListTrashRequest) (*at
 	return &atollv1.ListTrashResponse{Entries: f.trash}, nil
 }
 
-func (f *checkServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
+func (f *checkServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	return &atollv1.GetStatusResponse{Kept: f.kept}, nil
 }
 

@@ -15,8 +15,8 @@ import (
 // kindsServer has one medium of each kind.
 type kindsServer struct{ checkServer }
 
-func (*kindsServer) Media(_ context.Context, kind, _ string, _ int) ([]*atollv1.Volume, error) {
-	return []*atollv1.Volume{{Name: "my-" + kind}}, nil
+func (*kindsServer) ListVolumes(_ context.Context, r *atollv1.ListVolumesRequest) (*atollv1.ListVolumesResponse, error) {
+	return &atollv1.ListVolumesResponse{Volumes: []*atollv1.Volume{{Name: "my-" + r.Kind}}}, nil
 }
 
 func TestCheckCoversEveryKind(t *testing.T) {
@@ -29,7 +29,7 @@ func TestCheckCoversEveryKind(t *testing.T) {
 // cutOffServer has no quorum.
 type cutOffServer struct{ fakeServer }
 
-func (*cutOffServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
+func (*cutOffServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	servers := []*atollv1.Process{{Host: "h1", Answering: true, Reachable: proto.Bool(true)}, {Host: "h2", Reachable: proto.Bool(false)}, {Host: "h3"}}
 	return &atollv1.GetStatusResponse{Health: "critical", Stale: true, ServersTotal: 3, Processes: servers, Problems: []*atollv1.Problem{{
 		Severity: "critical", Text: strings.Repeat("no quorum ", 12), Fix: strings.Repeat("word ", 13) + `"atoll cluster restore"`,
@@ -54,7 +54,7 @@ func TestStatusWithoutQuorum(t *testing.T) {
 // degradedServer has lost one of three servers.
 type degradedServer struct{ fakeServer }
 
-func (*degradedServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
+func (*degradedServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	effects := []*atollv1.Problem{{Code: "node-down", Text: "node 3 is down"}, {Code: "controller-down", Text: "its controller is down"}}
 	return &atollv1.GetStatusResponse{
 		Health: "degraded", Problems: effects, Causes: []*atollv1.Problem{{Code: "server-down", Text: "server h3 is down", Fix: "start it", Consequences: effects}},
@@ -63,10 +63,10 @@ func (*degradedServer) Status(context.Context) (*atollv1.GetStatusResponse, erro
 	}, nil
 }
 
-func (*degradedServer) Diagnose(context.Context) ([]*atollv1.Finding, error) {
-	return []*atollv1.Finding{
+func (*degradedServer) Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
+	return &atollv1.DiagnoseResponse{Findings: []*atollv1.Finding{
 		{Level: "warn", Code: "node-down", What: "node 3 is down"}, {Level: "warn", Code: "controller-down", What: "its controller is down"}, {Level: "ok", What: "a disk is fast"},
-	}, nil
+	}}, nil
 }
 
 // Status and doctor print a cause once, with its consequences beneath it, and lists mark the media that it affects.

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/cli/client"
@@ -27,26 +28,49 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// fakeParts is all that the transport needs.
+type fakeParts interface {
+	apitest.Handlers
+	api.Logins
+	api.Rights
+	api.Auditor
+	api.Monitor
+	Healthy() error
+}
+
+// withFake returns o with f for every part.
+func withFake(f fakeParts, o api.Options) api.Options {
+	o.Services = api.Services{
+		Cluster: f, Members: f, Hosts: f, Volumes: f, Versions: f, Names: f, Trash: f, Mirrors: f, Users: f, Tasks: f, Remotes: f, Mounts: f, Insight: f, Keys: f, S3: f,
+	}
+	o.Logins, o.Rights, o.Auditor, o.Monitor, o.Healthy = f, f, f, f, f.Healthy
+	return o
+}
+
 // fakeServer is a server's API without a server.
 type fakeServer struct {
-	api.Backend // what is not needed panics
-	volumes     []*atollv1.Volume
-	check       *atollv1.CheckVolumeResponse
-	wait        chan struct{} // holds answers back
+	fakeParts // what is not needed panics
+	volumes   []*atollv1.Volume
+	check     *atollv1.CheckVolumeResponse
+	wait      chan struct{} // holds answers back
 }
 
 func (f *fakeServer) Healthy() error { return nil }
 
+func (*fakeServer) HasQuorum() bool { return true }
+
+func (*fakeServer) Problems(context.Context) (string, []*atollv1.Problem) { return "healthy", nil }
+
 func (f *fakeServer) Noted(context.Context, api.Call) {}
 
-func (f *fakeServer) Media(ctx context.Context, _, _ string, _ int) ([]*atollv1.Volume, error) {
+func (f *fakeServer) ListVolumes(ctx context.Context, _ *atollv1.ListVolumesRequest) (*atollv1.ListVolumesResponse, error) {
 	if f.wait != nil {
 		select {
 		case <-f.wait:
 		case <-ctx.Done():
 		}
 	}
-	return f.volumes, nil
+	return &atollv1.ListVolumesResponse{Volumes: f.volumes}, nil
 }
 
 func (f *fakeServer) CountMedia(context.Context, *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error) {
@@ -57,13 +81,13 @@ func (f *fakeServer) CountMedia(context.Context, *atollv1.CountMediaRequest) (*a
 	return out, nil
 }
 
-func (f *fakeServer) Volume(_ context.Context, name string, _ bool) (*atollv1.Volume, error) {
+func (f *fakeServer) GetVolume(_ context.Context, r *atollv1.GetVolumeRequest) (*atollv1.Volume, error) {
 	for _, v := range f.volumes {
-		if v.Name == name {
+		if v.Name == r.Name {
 			return v, nil
 		}
 	}
-	return nil, fmt.Errorf("volume %q: %w", name, atoll.ErrNotExist)
+	return nil, fmt.Errorf("volume %q: %w", r.Name, atoll.ErrNotExist)
 }
 
 func (f *fakeServer) CreateVolume(_ context.Context, r *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
@@ -71,7 +95,7 @@ func (f *fakeServer) CreateVolume(_ context.Context, r *atollv1.CreateVolumeRequ
 }
 
 func (f *fakeServer) DeleteVolume(ctx context.Context, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
-	if _, err := f.Volume(ctx, r.Name, false); err != nil {
+	if _, err := f.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: r.Name}); err != nil {
 		return nil, err
 	}
 	return &atollv1.DeleteVolumeResponse{Bytes: 5 << 20}, nil
@@ -85,14 +109,14 @@ func (f *fakeServer) SetNode(_ context.Context, r *atollv1.SetNodeRequest) (*ato
 	return &atollv1.Node{Id: r.Id, State: r.State, Heir: r.Heir}, nil
 }
 
-func (f *fakeServer) Nodes(context.Context) ([]*atollv1.Node, error) {
-	return []*atollv1.Node{
+func (f *fakeServer) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
+	return &atollv1.ListNodesResponse{Nodes: []*atollv1.Node{
 		{Id: 2, Condition: "down", Address: "10.0.0.2:7401", TotalBytes: 1 << 40, FreeBytes: 1 << 39, Segments: 12345, Errors: 77},
 		{Id: 1, Up: true, Condition: "read-only", Path: "/mnt/a", TotalBytes: 1 << 40, FreeBytes: 1 << 40, AppendP99: durationpb.New(1234567 * time.Nanosecond)},
-	}, nil
+	}}, nil
 }
 
-func (f *fakeServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
+func (f *fakeServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	return &atollv1.GetStatusResponse{
 		ClusterId: strings.Repeat("ab", 16), Health: "degraded", Reasons: []string{"node 2 (b) is down"}, Version: "v1", NodesUp: 1, NodesTotal: 2, Volumes: 1,
 		RawTotalBytes: 30 << 30, RawFreeBytes: 15 << 30, UsableTotalBytes: 10 << 30, UsableFreeBytes: 5 << 30,
@@ -101,19 +125,19 @@ func (f *fakeServer) Status(context.Context) (*atollv1.GetStatusResponse, error)
 	}, nil
 }
 
-func (f *fakeServer) Config(context.Context) ([]*atollv1.Setting, error) {
-	return []*atollv1.Setting{{Key: "memory", Value: "1G", Origin: "default"}}, nil
+func (f *fakeServer) GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
+	return &atollv1.GetConfigResponse{Settings: []*atollv1.Setting{{Key: "memory", Value: "1G", Origin: "default"}}}, nil
 }
 
 // serveFake serves f on a Unix socket, which it makes the default server.
-func serveFake(t *testing.T, f api.Backend) {
+func serveFake(t *testing.T, f fakeParts) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "cli-")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	_, unix := api.NewHandlers(api.Options{Backend: f})
+	_, unix := api.NewHandlers(withFake(f, api.Options{}))
 	l, err := net.Listen("unix", filepath.Join(dir, "api.sock"))
 	if err != nil {
 		t.Fatal(err)

@@ -18,11 +18,11 @@ type drainingServer struct {
 	listed atomic.Bool
 }
 
-func (s *drainingServer) Nodes(context.Context) ([]*atollv1.Node, error) {
+func (s *drainingServer) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
 	if s.listed.Swap(true) {
-		return []*atollv1.Node{{Id: 1, State: "draining"}}, nil
+		return &atollv1.ListNodesResponse{Nodes: []*atollv1.Node{{Id: 1, State: "draining"}}}, nil
 	}
-	return []*atollv1.Node{{Id: 1, State: "draining", Copysets: 3}, {Id: 2, CopyBytes: 8 << 20, CopyRate: 1 << 20}}, nil
+	return &atollv1.ListNodesResponse{Nodes: []*atollv1.Node{{Id: 1, State: "draining", Copysets: 3}, {Id: 2, CopyBytes: 8 << 20, CopyRate: 1 << 20}}}, nil
 }
 
 func TestDrainProgress(t *testing.T) {
@@ -37,11 +37,11 @@ func TestDrainProgress(t *testing.T) {
 // twoHostsServer has a disk of its own, and knows one of another host.
 type twoHostsServer struct{ fakeServer }
 
-func (*twoHostsServer) Nodes(context.Context) ([]*atollv1.Node, error) {
-	return []*atollv1.Node{
+func (*twoHostsServer) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
+	return &atollv1.ListNodesResponse{Nodes: []*atollv1.Node{
 		{Id: 1, Condition: "up", Host: "h1", Path: "/mnt/a", Directory: "/mnt/a"},
 		{Id: 2, Condition: "up", Host: "h2", Address: "10.0.0.2:7401", Directory: "/mnt/b"},
-	}, nil
+	}}, nil
 }
 
 func TestDisksAreNamedByHostAndDirectory(t *testing.T) {

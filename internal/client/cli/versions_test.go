@@ -24,7 +24,7 @@ type fakeVersions struct {
 }
 
 func (f *fakeVersions) ListVersions(_ context.Context, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
-	if _, err := f.Volume(context.Background(), r.Name, false); err != nil {
+	if _, err := f.GetVolume(context.Background(), &atollv1.GetVolumeRequest{Name: r.Name}); err != nil {
 		return nil, err
 	}
 	at := timestamppb.New(time.Now().Add(-time.Hour))

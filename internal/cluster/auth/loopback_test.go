@@ -76,7 +76,7 @@ func (u localUser) nbd(url string) string {
 }
 
 func createUser(t *testing.T, s *server.Server, name string) {
-	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "right", Strict: true}))
+	clienttest.Succeeds(t)(s.Control().Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "right", Strict: true}))
 }
 
 // Every gateway has a row here, as CONTRIBUTING.md demands.
@@ -94,7 +94,7 @@ func TestOtherLocalUsersMustLogIn(t *testing.T) {
 	root, other := localUser{t, s, 0}, localUser{t, s, 4321}
 	createUser(t, s, "alice")
 	for name, owner := range map[string]string{"payroll": "root", "hers": "alice"} {
-		clienttest.Succeeds(t)(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: owner}))
+		clienttest.Succeeds(t)(s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: owner}))
 	}
 	defer clienttest.Release(s, clienttest.OpenVolume(t, s, "payroll"))
 	words := strings.Fields(root.redis(s.RedisAddr(), "SET k secret", "SENTINEL get-master-addr-by-name db0"))

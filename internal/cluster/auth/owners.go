@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// Login implements api.Rights.
+// Login implements api.Logins.
 func (l *Service) Login(ctx context.Context, name, password string) (api.Caller, error) {
 	wrong := fmt.Errorf("user %q or its password is wrong: %w", name, atoll.ErrDenied)
 	u, err := l.cat.User(ctx, name)
@@ -31,7 +31,7 @@ func (l *Service) Login(ctx context.Context, name, password string) (api.Caller,
 	return l.callerOf(u), nil
 }
 
-// Now implements api.Rights.
+// Now implements api.Logins.
 func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
 	u, err := l.cat.User(ctx, name)
 	if err == nil && u.Paused {

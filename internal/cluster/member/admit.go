@@ -18,7 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
-// CreateToken implements api.Backend.
+// CreateToken returns a join token and its expiry. A lifetime of 0 is an hour.
 func (s *Membership) CreateToken(ctx context.Context, ttl time.Duration) (string, time.Time, error) {
 	ttl = cmp.Or(ttl, time.Hour)
 	if ttl > 24*time.Hour {
@@ -35,7 +35,7 @@ func (s *Membership) CreateToken(ctx context.Context, ttl time.Duration) (string
 	return tok.Text(), rec.Expires, nil
 }
 
-// Join implements api.Backend. Any controller can admit a server; others pass the
+// Join implements ClusterService. Any controller can admit a server; others pass the
 // call on to one.
 func (s *Membership) Join(ctx context.Context, r *atollv1.JoinRequest) (*atollv1.JoinResponse, error) {
 	ca := s.home.Authority()

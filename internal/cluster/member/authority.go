@@ -244,7 +244,7 @@ func (h *Home) changedAuthority(former, now string) error {
 	return host.WriteFile(h.Path(CredentialFile), append([]byte("atoll1:"+now+":"), secret...))
 }
 
-// ReplaceAuthority implements api.Members.
+// ReplaceAuthority implements MemberService.
 func (s *Membership) ReplaceAuthority(ctx context.Context, r *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error) {
 	if s.opts.Demo {
 		return nil, fmt.Errorf("rotate the CA of a demo: %w", atoll.ErrUnsupported)
@@ -286,7 +286,7 @@ func (s *Membership) ReplaceAuthority(ctx context.Context, r *atollv1.ReplaceAut
 	return s.ListCertificates(ctx, nil)
 }
 
-// ShareAuthority implements api.Members.
+// ShareAuthority implements MemberService.
 func (s *Membership) ShareAuthority(ctx context.Context, r *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error) {
 	if err := membersOnly(ctx); err != nil {
 		return nil, err

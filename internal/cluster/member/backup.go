@@ -14,9 +14,9 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// BackupCluster implements api.Backend. The backup includes the CA, so a server without the CA forwards the
+// WriteBackup writes the metadata to w. The backup includes the CA, so a server without the CA forwards the
 // call.
-func (s *Membership) BackupCluster(ctx context.Context, w io.Writer) error {
+func (s *Membership) WriteBackup(ctx context.Context, w io.Writer) error {
 	ca := s.home.Authority()
 	if ca == nil {
 		_, err := viaController(ctx, s, &atollv1.BackupClusterRequest{}, func(c *api.Client) Method[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse] {

@@ -136,7 +136,7 @@ func (s *Membership) noteCertificate(ctx context.Context, m *pki.Member, next st
 	return err
 }
 
-// ListCertificates implements api.Members.
+// ListCertificates implements MemberService.
 func (s *Membership) ListCertificates(context.Context, *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error) {
 	all, err := s.Authorities()
 	if err != nil {
@@ -160,7 +160,7 @@ func certificateMessage(c catalog.Certificate) *atollv1.Certificate {
 	return m
 }
 
-// RevokeCertificate implements api.Members.
+// RevokeCertificate implements MemberService.
 func (s *Membership) RevokeCertificate(ctx context.Context, r *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error) {
 	if (r.Server == "") == (r.Name == "") {
 		return nil, fmt.Errorf("revoke certificates: want a server or a user: %w", atoll.ErrInvalid)
@@ -219,7 +219,7 @@ func (s *Membership) formerServer(name string) (string, error) {
 	return ids[0], nil
 }
 
-// ListTokens implements api.Members.
+// ListTokens implements MemberService.
 func (s *Membership) ListTokens(ctx context.Context, _ *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error) {
 	all, err := s.cat.Tokens(ctx)
 	if err != nil {
@@ -234,7 +234,7 @@ func (s *Membership) ListTokens(ctx context.Context, _ *atollv1.ListTokensReques
 	return out, nil
 }
 
-// RevokeToken implements api.Members.
+// RevokeToken implements MemberService.
 func (s *Membership) RevokeToken(ctx context.Context, r *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error) {
 	id := r.Id
 	if t, err := pki.ParseToken(id); err == nil {
@@ -254,7 +254,7 @@ func (s *Membership) RevokeToken(ctx context.Context, r *atollv1.RevokeTokenRequ
 	return &atollv1.RevokeTokenResponse{}, nil
 }
 
-// CertifyUser implements api.Users.
+// CertifyUser implements UserService.
 func (s *Membership) CertifyUser(ctx context.Context, r *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
 	ca := s.home.issuer()
 	if ca == nil {

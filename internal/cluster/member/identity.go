@@ -125,7 +125,7 @@ func (s *Membership) renewCertificate(ctx context.Context, m *pki.Member) error 
 	return nil
 }
 
-// RenewCertificate implements api.Backend. The new certificate says what the one
+// RenewCertificate implements MemberService. The new certificate says what the one
 // says that the caller shows, whatever it asks for.
 func (s *Membership) RenewCertificate(ctx context.Context, r *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error) {
 	if err := membersOnly(ctx); err != nil {

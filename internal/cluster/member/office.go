@@ -271,7 +271,7 @@ func (s *Membership) dialTunnels(members []string) ([]*etcdProxy, *kv.Etcd, erro
 	return proxies, client, nil
 }
 
-// TakeOffice implements api.Backend: this server becomes a controller.
+// TakeOffice implements MemberService: this server becomes a controller.
 func (s *Membership) TakeOffice(ctx context.Context, r *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error) {
 	if err := membersOnly(ctx); err != nil {
 		return nil, err
@@ -349,7 +349,7 @@ func (s *Membership) awaitVote(ctx context.Context, peer string) error {
 	}
 }
 
-// LeaveOffice implements api.Backend: this server is no controller any more.
+// LeaveOffice implements MemberService: this server is no controller any more.
 func (s *Membership) LeaveOffice(ctx context.Context, _ *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error) {
 	if err := membersOnly(ctx); err != nil {
 		return nil, err
@@ -531,7 +531,7 @@ func formatInitial(initial map[string]string) string {
 	return strings.Join(parts, ",")
 }
 
-// ListControllers implements api.Backend.
+// ListControllers implements MemberService.
 func (s *Membership) ListControllers(ctx context.Context, _ *atollv1.ListControllersRequest) (*atollv1.ListControllersResponse, error) {
 	if len(s.cfg.Etcd) > 0 {
 		return nil, api.WithHint(fmt.Errorf("the catalog is in an external etcd: %w", atoll.ErrUnsupported), "list its members with: etcdctl member list")
@@ -560,7 +560,7 @@ func (s *Membership) ListControllers(ctx context.Context, _ *atollv1.ListControl
 	return out, nil
 }
 
-// AddController implements api.Backend.
+// AddController implements MemberService.
 func (s *Membership) AddController(ctx context.Context, r *atollv1.AddControllerRequest) (*atollv1.ListControllersResponse, error) {
 	ca := s.home.Authority()
 	if ca == nil {
@@ -619,7 +619,7 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 	return s.ListControllers(ctx, nil)
 }
 
-// RemoveController implements api.Backend.
+// RemoveController implements MemberService.
 func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
 	if err := s.office.settled(ctx); err != nil {
 		return nil, err

@@ -136,10 +136,13 @@ func (c *cluster) doctor() (text string) {
 // events returns all events, one in each line.
 func (c *cluster) events() (text string) {
 	c.t.Helper()
-	clienttest.NoError(c.t, c.server.Control().ListEvents(c.t.Context(), &atollv1.ListEventsRequest{}, func(e *atollv1.Event) error {
-		text += e.Object + ": " + e.Text + "\n"
-		return nil
-	}))
+	in, err := c.root.Members.ListEvents(c.t.Context(), &atollv1.ListEventsRequest{})
+	clienttest.NoError(c.t, err)
+	defer in.Close()
+	for in.Receive() {
+		text += in.Msg().Object + ": " + in.Msg().Text + "\n"
+	}
+	clienttest.NoError(c.t, in.Err())
 	return text
 }
 

@@ -79,7 +79,7 @@ func TestSecretIsNeverShown(t *testing.T) {
 
 		settings, err := c.root.SignOn.GetIdentityProvider(ctx, &atollv1.GetIdentityProviderRequest{})
 		clienttest.NoError(t, err)
-		config, err := c.server.Control().Config(ctx)
+		config, err := c.server.Control().Cluster.GetConfig(ctx, nil)
 		clienttest.NoError(t, err)
 		shown := fmt.Sprint(settings, config, refusal, c.doctor(), c.events(), c.user("alice"))
 		wantText(t, shown, "/console/sso/callback", "ok: the identity provider", `admits by the claim "groups"`, "grace 30s")
@@ -90,7 +90,7 @@ func TestSecretIsNeverShown(t *testing.T) {
 		}
 
 		var file bytes.Buffer
-		clienttest.NoError(t, c.server.Control().BackupCluster(ctx, &file))
+		clienttest.NoError(t, c.server.Membership().WriteBackup(ctx, &file))
 		backup, err := catalog.ReadBackup(&file)
 		clienttest.NoError(t, err)
 		var saved string

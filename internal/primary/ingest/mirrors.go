@@ -16,6 +16,9 @@ import (
 // PropMirrorSnapshot is the property of the hidden versions that mirrors make: the snapshot's ID.
 const PropMirrorSnapshot = "atoll.mirror-snapshot"
 
+// PropMirrorProtected says that a version is protected only because its mirror's source has protected it.
+const PropMirrorProtected = "atoll.mirror-protected"
+
 // MakeMirrored closes a medium's working state to clients, and keeps all acknowledged writes. It
 // returns ErrBusy for a volume that has clients.
 func MakeMirrored(ctx context.Context, o *mediaset.Handle, mirror string) error {

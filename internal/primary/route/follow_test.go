@@ -214,7 +214,7 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	}
 	idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t)
 	first, second := followingPair(t)
-	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	succeeds(t)(first.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
 	_, release := clienttest.Hold(t, first, "files")
 	clienttest.Mount(t, first, "files", "", idle)
 	dir, renamed := filepath.Join(idle, "dir"), filepath.Join(idle, "renamed")
@@ -260,10 +260,10 @@ func TestExclusiveMountKeepsFileSystem(t *testing.T) {
 	}
 	dir := clienttest.MountPoint(t)
 	first, second := followingPair(t)
-	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
-	succeeds(t)(first.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "files", Dir: dir, Flags: fuse.OptionExclusive}))
+	succeeds(t)(first.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	succeeds(t)(first.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "files", Dir: dir, Flags: fuse.OptionExclusive}))
 	want(t, handOver(t, "files", first, second), atoll.ErrBusy)
-	_, err := first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "files", To: second.APIAddr()})
+	_, err := first.Control().Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "files", To: second.APIAddr()})
 	want(t, err, atoll.ErrBusy)
 }
 
@@ -275,7 +275,7 @@ func TestClientMountLetsFileSystemFollow(t *testing.T) {
 	}
 	dir, o := clienttest.MountPoint(t), fuse.Options{Name: "files"}
 	first, second := servertest.Pair(t)
-	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: o.Name, Kind: "fs"}))
+	succeeds(t)(first.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: o.Name, Kind: "fs"}))
 	_, release := clienttest.Hold(t, first, o.Name)
 	conn, err := clienttest.API(t, first).Switch(t.Context(), files.Address(o.Name, ""), files.MountProtocol)
 	release()

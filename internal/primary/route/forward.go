@@ -11,6 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // A call about one medium runs at its primary. Another server forwards the call to the primary's API, with
@@ -161,4 +163,44 @@ func (rt *Router) eachOther(ctx context.Context, do func(catalog.Process) error)
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// Target is where a call of the API runs.
+type Target struct {
+	Medium    catalog.Medium
+	Procedure string
+	Anywhere  bool // Any server may answer if the primary does not.
+}
+
+// Forwarder takes calls of the API to their primaries.
+type Forwarder struct {
+	Router *Router
+	// Find applies the table of calls to a request. It also refuses what is not worth forwarding.
+	Find func(ctx context.Context, request any) (Target, error)
+}
+
+// AtPrimary is the interceptor of every unary call that runs at a medium's primary. It finds
+// the medium by f.Find, and forwards the call, or has local answer it. It sits
+// below the transport, so gateways and maintenance in this process go through it, too.
+func AtPrimary[Q, R any](ctx context.Context, f Forwarder, q *Q, local func(catalog.Medium) (*R, error)) (*R, error) {
+	target, err := f.Find(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	rec := target.Medium
+	api.NoteKind(ctx, rec.Name, string(rec.Kind))
+	return WithPrimary(ctx, f.Router, rec.ID, func(primary *Remote) (*R, error) {
+		out, done, err := PassTo[R](ctx, f.Router, primary, rec, target.Procedure, q)
+		if done && member.Unreached(err) && target.Anywhere {
+			f.Router.log.Debug("owner of a volume not asked", "medium", rec.ID, "err", err)
+			done = false
+		}
+		if done {
+			return out, err
+		}
+		if out, err = local(rec); rec.Kind != catalog.KindVolume {
+			err = naming.Named(err, rec) // The layers below call every medium a volume.
+		}
+		return out, err
+	})
 }

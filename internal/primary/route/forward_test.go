@@ -13,7 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -79,7 +78,7 @@ func testForward(t *testing.T) {
 	far := client(t, second)
 	eventually(t, "the task is seen from the other server, and ends", func() bool {
 		got, err := far.Tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
-		return err == nil && got.State == service.TaskDone
+		return err == nil && got.State == api.TaskDone
 	})
 	if all, err := far.Tasks.ListTasks(ctx, &atollv1.ListTasksRequest{}); err != nil || len(all.Tasks) != 1 {
 		t.Errorf("tasks %v %v", all, err)

@@ -39,7 +39,7 @@ func testIdleCluster(t *testing.T) {
 	block[0] = 1
 	clienttest.NoError(t, remote.WriteAt(t.Context(), block, 0, true))
 	for name, kind := range map[string]catalog.MediumKind{"db": catalog.KindDB, "fs": catalog.KindFS} {
-		succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: name}))
+		succeeds(t)(first.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: name}))
 		_, release := clienttest.OpenEngine(t, first, kind, name)
 		defer release()
 	}

@@ -27,10 +27,10 @@ func (r routing) listings(t *testing.T) {
 			}
 		}
 		for _, s := range []*server.Server{r.first, r.second} {
-			media, err := s.Control().Media(ctx, "all", "listed/", 1)
+			media, err := s.Control().Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{Kind: "all", After: "listed/", Limit: 1})
 			ok(media, err)
-			show(media[0].MappedBytes, media[0].Versions, media[0].Server)
-			dir, err := s.Control().ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: "listed", Usage: true})
+			show(media.Volumes[0].MappedBytes, media.Volumes[0].Versions, media.Volumes[0].Server)
+			dir, err := s.Control().Names.ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: "listed", Usage: true})
 			ok(dir, err)
 			show(dir.Entries[0].MappedBytes, dir.Entries[0].Versions, dir.Entries[0].Server)
 		}
@@ -58,7 +58,7 @@ func (r routing) listings(t *testing.T) {
 	ok(nil, crashed.Close(ctx))
 	listed("unknown")
 	count := &atollv1.CountMediaRequest{Names: []string{name, "listed/none"}}
-	if got, err := r.second.Control().CountMedia(api.WithCaller(ctx, api.Caller{Name: "alice"}), count); err != nil || len(got.Volumes) > 0 {
+	if got, err := r.second.Control().Volumes.CountMedia(api.WithCaller(ctx, api.Caller{Name: "alice"}), count); err != nil || len(got.Volumes) > 0 {
 		t.Errorf("another user has counted %v, %v", got, err)
 	}
 	listed("unknown")
@@ -68,5 +68,5 @@ func (r routing) listings(t *testing.T) {
 	})
 	eventually(t, "closed", func() bool { return clienttest.CloseUnused(t, r.second, id) })
 	listed(fmt.Sprint(size, 1, false))
-	want(t, errorOf(r.first.Control().CountMedia(ctx, &atollv1.CountMediaRequest{Names: make([]string, 1001)})), atoll.ErrTooLarge)
+	want(t, errorOf(r.first.Control().Volumes.CountMedia(ctx, &atollv1.CountMediaRequest{Names: make([]string, 1001)})), atoll.ErrTooLarge)
 }

@@ -23,7 +23,6 @@ import (
 	mimeifront "github.com/atollstore/atoll/internal/server/frontend/mimei"
 	"github.com/atollstore/atoll/internal/server/maintenance"
 	"github.com/atollstore/atoll/internal/server/servertest"
-	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -53,8 +52,8 @@ func testRouting(t *testing.T) {
 // authorizer covers what gateways with rules of their own get from the authorizer.
 func (r routing) authorizer(t *testing.T) {
 	ctx, ok, root := t.Context(), succeeds(t), r.first.Control()
-	ok(root.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "alice", Owner: "bob"}))
-	ok(root.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "alice/his", Kind: "db", Owner: "bob", Properties: map[string]string{"k": "v"}}))
+	ok(root.Names.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "alice", Owner: "bob"}))
+	ok(root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "alice/his", Kind: "db", Owner: "bob", Properties: map[string]string{"k": "v"}}))
 
 	alice := r.first.Env().Control.As(auth.Principal{Name: "alice"})
 	ok(alice.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "alice/db3", Kind: "db"}))
@@ -88,8 +87,8 @@ func (r routing) authorizer(t *testing.T) {
 // filesAfterHandover checks that a request that was forwarded to the former primary reaches the new one.
 func (r routing) filesAfterHandover(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
-	ok(r.first.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
-	ok(r.first.Control().Volume(ctx, "photos", true))
+	ok(r.first.Control().Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	ok(r.first.Control().Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "photos", Open: true}))
 	moveTo(t, r.first, "photos", r.second)
 	resp, err := client(t, r.first).Do(api.Forwarding(ctx), http.MethodPut, files.Address("photos", "a"), nil, strings.NewReader("late"), 4)
 	ok(resp, err)
@@ -106,9 +105,9 @@ func (r routing) withoutMemory(t *testing.T) {
 	for _, name := range []string{"closed", "moved", "orphan"} {
 		create(t, r.first, name, "writethrough")
 	}
-	ok(r.first.Control().Volume(ctx, "moved", true))
-	ok(r.second.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "db0", Kind: "db"}))
-	ok(r.second.Control().Volume(ctx, "db0", true))
+	ok(r.first.Control().Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "moved", Open: true}))
+	ok(r.second.Control().Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "db0", Kind: "db"}))
+	ok(r.second.Control().Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "db0", Open: true}))
 	dead, err := r.first.Env().Catalog.OpenSession(ctx, catalog.Process{Host: "dead"})
 	ok(dead, err)
 	ok(r.first.Env().Catalog.Acquire(ctx, clienttest.MediumID(t, r.first, "orphan"), dead))
@@ -116,8 +115,8 @@ func (r routing) withoutMemory(t *testing.T) {
 
 	r.second.Env().Memory.InjectExhaustion(true)
 	defer r.second.Env().Memory.InjectExhaustion(false)
-	want(t, errorOf(r.second.Control().Volume(ctx, "closed", true)), atoll.ErrUnavailable)
-	ok(r.second.Control().Volume(ctx, "orphan", true))
+	want(t, errorOf(r.second.Control().Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "closed", Open: true})), atoll.ErrUnavailable)
+	ok(r.second.Control().Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "orphan", Open: true}))
 	moveTo(t, r.first, "moved", r.second)
 
 	if c, err := virtualtest.DialNBD(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(r.second), Export: "moved"}.String(), nbd.DialOptions{}); err == nil {
@@ -161,13 +160,13 @@ func (r routing) wordsForKinds(t *testing.T) {
 		t.Errorf("a file system that does not exist: %v", err)
 	}
 	ok(c.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "notes", Name: "copy"}))
-	task, err := r.first.Control().Flatten(ctx, &atollv1.FlattenRequest{Name: "copy"})
+	task, err := r.first.Control().Versions.Flatten(ctx, &atollv1.FlattenRequest{Name: "copy"})
 	ok(task, err)
 	eventually(t, "flattened", func() bool {
-		task, err = r.first.Control().GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
+		task, err = r.first.Control().Tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
 		return err != nil || task.Ended != nil
 	})
-	if err != nil || task.State != service.TaskDone || task.Done != task.Total || task.Total < 1<<20 || task.Total > 1<<30 {
+	if err != nil || task.State != api.TaskDone || task.Done != task.Total || task.Total < 1<<20 || task.Total > 1<<30 {
 		t.Errorf("flatten: %v, %v", task, err)
 	}
 	moveTo(t, r.first, "notes", r.second)
@@ -206,7 +205,7 @@ func (r routing) frozenServer(t *testing.T) {
 
 	errs := make(chan error, 2)
 	go func() {
-		errs <- errorOf(r.second.Control().GetTask(ctx, &atollv1.GetTaskRequest{Id: sess.ID().String()[:8] + "-1"}))
+		errs <- errorOf(r.second.Control().Tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: sess.ID().String()[:8] + "-1"}))
 	}()
 	go func() {
 		var err error

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -43,17 +45,17 @@ func Get(t *testing.T, s Server, path string) string {
 // Token creates a join token.
 func Token(t *testing.T, s Server, ttl time.Duration) string {
 	t.Helper()
-	text, _, err := s.Control().CreateToken(t.Context(), ttl)
+	r, err := s.Control().Cluster.CreateToken(t.Context(), &atollv1.CreateTokenRequest{Ttl: durationpb.New(ttl)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return text
+	return r.Token
 }
 
 // CreateVolume makes a volume of 64 MiB.
 func CreateVolume(t *testing.T, s Server, name, cache string) {
 	t.Helper()
-	_, err := s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Cache: cache})
+	_, err := s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Cache: cache})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +110,7 @@ func Move(t *testing.T, asked Server, name string, to Server) {
 func CheckMedia(t *testing.T, s Server, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		out, err := s.Control().CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		out, err := s.Control().Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -131,20 +133,20 @@ func CreateUsers(t *testing.T, s Server) (trashID string) {
 		}
 	}
 	for _, u := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob", Password: "b"}, {Name: "carol", Password: "c", Admin: true}, {Name: "open"}} {
-		_, err := b.CreateUser(ctx, u)
+		_, err := b.Users.CreateUser(ctx, u)
 		do(err)
 	}
-	_, err := b.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "hers", Owner: "alice"})
+	_, err := b.Names.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "hers", Owner: "alice"})
 	do(err)
 	for _, name := range []string{"hers/disk", "disk", "old"} {
-		_, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: "alice"})
+		_, err := b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: "alice"})
 		do(err)
 	}
-	gone, err := b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
+	gone, err := b.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
 	do(err)
-	_, err = b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "old", SizeBytes: 1 << 20, Owner: "bob"})
+	_, err = b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "old", SizeBytes: 1 << 20, Owner: "bob"})
 	do(err)
-	_, err = b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
+	_, err = b.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
 	do(err)
 	return gone.Id
 }
@@ -152,7 +154,7 @@ func CreateUsers(t *testing.T, s Server) (trashID string) {
 // UserTLS returns a TLS configuration with a new certificate of the user.
 func UserTLS(t *testing.T, s Server, user string) *tls.Config {
 	t.Helper()
-	c, err := s.Control().CertifyUser(t.Context(), &atollv1.CertifyUserRequest{Name: user})
+	c, err := s.Control().Users.CertifyUser(t.Context(), &atollv1.CertifyUserRequest{Name: user})
 	if err != nil {
 		t.Fatal(err)
 	}

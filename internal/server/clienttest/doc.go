@@ -5,9 +5,9 @@
 package clienttest
 
 import (
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/server/frontend"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
@@ -18,7 +18,7 @@ type Server interface {
 	Socket() string
 	Stop() error
 
-	Control() api.Backend
+	Control() *service.API
 	Env() *frontend.Env
 	Media() *mediaset.Set
 	Nodes() *stream.Nodes

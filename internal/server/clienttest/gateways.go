@@ -71,7 +71,7 @@ func MountPoint(t *testing.T) string {
 // Mount mounts a path of a file system on dir, and returns dir.
 func Mount(t *testing.T, s Server, name, path, dir string) string {
 	t.Helper()
-	if _, err := s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
+	if _, err := s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
 		t.Fatal(err)
 	}
 	return dir

@@ -23,7 +23,7 @@ func (noting) DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atol
 
 func TestGatewayThatNamesNoClientLeavesEventsToo(t *testing.T) {
 	var by api.Origin
-	control := NewControl(noting{by: &by}).As(auth.Principal{Name: "alice"})
+	control := controlOver(noting{by: &by}).As(auth.Principal{Name: "alice"})
 	if _, err := control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk"}); err != nil || by.User != "alice" {
 		t.Errorf("the deletion is noted as by %+v: %v", by, err)
 	}

@@ -7,12 +7,25 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // refusing denies everything to bert. Its other methods have no implementation, so that
 // reaching one fails the test.
-type refusing struct{ Backend }
+type refusing struct {
+	apitest.Handlers
+	api.Rights
+}
+
+// controlOver returns a Control with a fake for all its parts.
+func controlOver(f interface {
+	apitest.Handlers
+	api.Rights
+	api.Auditor
+}) *Control {
+	return NewControl(ControlOptions{Services: api.Services{Volumes: f, Versions: f, Names: f, Trash: f, Users: f, Tasks: f}, Rights: f, Auditor: f})
+}
 
 func (refusing) Authorize(_ context.Context, who api.Caller, _ any) error {
 	if who.Name == "bert" {
@@ -31,7 +44,7 @@ func reached(t *testing.T, name string) {
 }
 
 func TestEveryCallIsAuthorized(t *testing.T) {
-	control := reflect.ValueOf(NewControl(refusing{}))
+	control := reflect.ValueOf(controlOver(refusing{}))
 	ctx := api.WithCaller(t.Context(), api.Caller{Name: "bert"})
 	for i := range control.NumMethod() {
 		name, method := control.Type().Method(i).Name, control.Method(i)

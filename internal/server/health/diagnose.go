@@ -21,7 +21,7 @@ import (
 // OpenGateway is a gateway whose clients need no credential. Flag is the setting that changes that.
 type OpenGateway struct{ Name, Addr, Flag string }
 
-// Diagnose implements api.Backend. It returns the problems that status lists, followed by further findings.
+// Diagnose returns the problems that status lists, followed by further findings.
 // It measures the disks only for administrators.
 func (s *Monitor) Diagnose(ctx context.Context) ([]*atollv1.Finding, error) {
 	var more []*atollv1.Finding

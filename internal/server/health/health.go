@@ -203,7 +203,7 @@ func (s *Monitor) sessionProblems() []catalog.Problem {
 	return s.NoQuorum()
 }
 
-// HasQuorum implements api.QuorumReporter.
+// HasQuorum implements api.Monitor.
 func (s *Monitor) HasQuorum() bool { return s.session().Valid() }
 
 // NoQuorum returns the problem of a server whose session is not renewed, followed by one for each
@@ -445,7 +445,7 @@ func CauseMessages(causes []controller.Cause) (out []*atollv1.Problem) {
 	return out
 }
 
-// Healthy implements api.Backend.
+// Healthy returns nil when the server can serve.
 func (s *Monitor) Healthy() error {
 	s.mu.Lock()
 	etcd := s.mu.etcd
@@ -456,7 +456,7 @@ func (s *Monitor) Healthy() error {
 	return nil
 }
 
-// Problems implements api.ProblemLister.
+// Problems implements api.Monitor.
 func (s *Monitor) Problems(ctx context.Context) (grade string, list []*atollv1.Problem) {
 	h := VisibleHealth(s.Health(), api.CallerOf(ctx).Root || api.CallerOf(ctx).Viewer) // This call may have no authenticated caller.
 	return string(h.Grade), ProblemMessages(h.Problems)

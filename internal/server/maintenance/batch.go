@@ -11,10 +11,11 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
-// maxMadeBy bounds the bytes of a batch's PropMadeBy, since a version's properties are limited.
+// maxMadeBy bounds the bytes of a batch's medium.PropMadeBy, since a version's properties are limited.
 const maxMadeBy = 1024
 
 // memberLimit is how much longer a batch may take for each member. A batch that times out has to start over.
@@ -92,7 +93,7 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 		}
 		members, media = append(members, s), append(media, s.medium)
 	}
-	props := map[string]string{PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
+	props := map[string]string{medium.PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
 	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", props)
 	groups := b.groups(versions)
 	specs, unlocked := make([]string, len(members)), make([]error, len(members))

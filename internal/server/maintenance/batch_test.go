@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 // fakeVersions holds the versions of one medium.
@@ -127,7 +128,7 @@ func TestExtraVersionDisplacesNone(t *testing.T) {
 	} {
 		var versions []*atollv1.Version
 		for i, hour := range hours {
-			props := map[string]string{PropMadeBy: "daily", propDueAt: time.Date(2026, 1, 5, hour, 0, 0, 0, time.UTC).Format(time.RFC3339)}
+			props := map[string]string{medium.PropMadeBy: "daily", propDueAt: time.Date(2026, 1, 5, hour, 0, 0, 0, time.UTC).Format(time.RFC3339)}
 			versions = append(versions, &atollv1.Version{Number: uint64(i + 1), Properties: props})
 		}
 		if got := surplus([]settings.Rule{{Name: "daily", Keep: 2}}, versions, clock.Reading{Now: time.Now().AddDate(100, 0, 0)}); !slices.Equal(got, want) {

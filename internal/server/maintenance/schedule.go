@@ -15,11 +15,9 @@ import (
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
-
-// PropMadeBy is the version property that names the schedule rules for which the version was made.
-const PropMadeBy = "schedule"
 
 // propDueAt is the version property with the leader's time when the version was due, in RFC 3339.
 const propDueAt = "schedule-time"
@@ -37,7 +35,7 @@ func surplus(rules []settings.Rule, versions []*atollv1.Version, now clock.Readi
 	kept := keptBy(rules, versions, now)
 	var out []uint64
 	for _, v := range versions {
-		if v.Properties[PropMadeBy] != "" && !kept[v.Number] && !v.Protected {
+		if v.Properties[medium.PropMadeBy] != "" && !kept[v.Number] && !v.Protected {
 			out = append(out, v.Number)
 		}
 	}
@@ -109,7 +107,7 @@ func (p periodVersions) first() uint64 { return p.numbers[len(p.numbers)-1] }
 func byPeriod(r settings.Rule, versions []*atollv1.Version, own bool) (periods []periodVersions) {
 	var previous time.Time
 	for _, v := range versions {
-		madeBy := v.Properties[PropMadeBy]
+		madeBy := v.Properties[medium.PropMadeBy]
 		if madeBy == "" || own && !slices.Contains(strings.Split(madeBy, ","), r.Name) {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 func TestMisdatedVersionsDisplaceNone(t *testing.T) {
@@ -23,7 +24,7 @@ func TestMisdatedVersionsDisplaceNone(t *testing.T) {
 	} {
 		var versions []*atollv1.Version
 		for i, hour := range c.hours {
-			props := map[string]string{PropMadeBy: "daily", propDueAt: at(hour).Format(time.RFC3339)}
+			props := map[string]string{medium.PropMadeBy: "daily", propDueAt: at(hour).Format(time.RFC3339)}
 			versions = append(versions, &atollv1.Version{Number: uint64(i + 1), Properties: props})
 		}
 		if got := surplus([]settings.Rule{{Name: "daily", Keep: 2}}, versions, clock.Reading{Now: at(50)}); !slices.Equal(got, c.want) {

@@ -7,6 +7,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 // ScheduleChange is the replacement of a medium's schedule by another one.
@@ -51,7 +52,7 @@ func (c ScheduleChange) Dropped(versions []*atollv1.Version, now clock.Reading) 
 	for _, v := range slices.Backward(versions) {
 		keptSoFar := len(c.Before) == 0 || before[v.Number]
 		protected := v.Protected && !v.OnlyLocked
-		if v.Properties[PropMadeBy] != "" && keptSoFar && !after[v.Number] && !protected {
+		if v.Properties[medium.PropMadeBy] != "" && keptSoFar && !after[v.Number] && !protected {
 			dropped = append(dropped, v)
 		}
 	}

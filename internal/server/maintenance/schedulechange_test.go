@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 // scheduled is a medium's versions under schedules, without a cluster.
@@ -30,7 +31,7 @@ func (s *scheduled) run(rules []settings.Rule, length time.Duration) (deleted []
 			continue
 		}
 		s.made++
-		props := map[string]string{PropMadeBy: strings.Join(names, ","), propDueAt: s.now.Format(time.RFC3339)}
+		props := map[string]string{medium.PropMadeBy: strings.Join(names, ","), propDueAt: s.now.Format(time.RFC3339)}
 		s.versions = append(s.versions, &atollv1.Version{Number: s.made, Properties: props})
 		old := surplus(rules, s.versions, clock.Reading{Now: s.now})
 		s.versions = slices.DeleteFunc(s.versions, func(v *atollv1.Version) bool { return slices.Contains(old, v.Number) })

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 // renewalPart is the fraction of a lock's length by which a renewal exceeds it, so that few periods need one.
@@ -33,7 +34,7 @@ func (w *Worker) stillCurrent(ctx context.Context, s dueSchedule) *atollv1.Versi
 		return nil
 	}
 	for rule := range s.done { // Only the rules that a version was made for keep it.
-		if !slices.Contains(strings.Split(newest.Properties[PropMadeBy], ","), rule) {
+		if !slices.Contains(strings.Split(newest.Properties[medium.PropMadeBy], ","), rule) {
 			return nil
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
-// Versions is the part of the control API that schedules use.
+// Versions is the part of manage.Versions that schedules use.
 type Versions interface {
 	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)

@@ -13,38 +13,47 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
-// CreateAccessKey implements api.S3.
-func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
+// s3Service serves S3Service.
+type s3Service struct {
+	cat     *catalog.Catalog
+	calls   route.Forwarder
+	keys    *crypt.Keyring
+	buckets BucketGateway
+}
+
+func (svc *s3Service) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
 	if err := checkKeyLimits(r); err != nil {
 		return nil, err
 	}
-	u, err := b.cat.User(ctx, cmp.Or(r.User, api.CallerOf(ctx).Name, catalog.Root))
+	u, err := svc.cat.User(ctx, cmp.Or(r.User, api.CallerOf(ctx).Name, catalog.Root))
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, fmt.Sprintf("%q creates the user", "atoll user add "+r.User))
 	}
 	if err != nil {
 		return nil, err
 	}
-	bucket, err := b.bucketFor(ctx, u, r.Bucket, r.ReadOnly)
+	bucket, err := svc.bucketFor(ctx, u, r.Bucket, r.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
 	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, BucketID: bucket.ID, BucketOwner: bucket.Owner, Prefix: r.Prefix}
 	if r.Life != nil {
-		k.Expires = b.cat.Clock().Now().Add(r.Life.AsDuration()).UTC()
+		k.Expires = svc.cat.Clock().Now().Add(r.Life.AsDuration()).UTC()
 	}
 	var secret string
 	if importsKey(r) {
 		k.ID = r.ImportId
-		k, err = b.cat.AddForeignKey(ctx, k, r.ImportSecret, b.opts.Keys)
+		k, err = svc.cat.AddForeignKey(ctx, k, r.ImportSecret, svc.keys)
 	} else {
-		k, secret, err = b.cat.CreateAccessKey(ctx, k, b.opts.Keys)
+		k, secret, err = svc.cat.CreateAccessKey(ctx, k, svc.keys)
 	}
 	if err != nil {
 		return nil, err
@@ -54,7 +63,7 @@ func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKe
 
 // bucketFor returns the ID and the owner of the bucket that a new key of u is limited to, if any. A bucket
 // that does not exist yet has no ID, and will have to be u's.
-func (b *Backend) bucketFor(ctx context.Context, u catalog.User, bucket string, readOnly bool) (none catalog.Medium, _ error) {
+func (svc *s3Service) bucketFor(ctx context.Context, u catalog.User, bucket string, readOnly bool) (none catalog.Medium, _ error) {
 	if u.Viewer {
 		return none, auth.RefuseViewer(u.Name)
 	}
@@ -62,7 +71,7 @@ func (b *Backend) bucketFor(ctx context.Context, u catalog.User, bucket string, 
 		return none, nil
 	}
 	name, _, _ := strings.Cut(bucket, api.BucketVersionSeparator)
-	m, err := b.cat.MediumByName(ctx, name)
+	m, err := svc.cat.MediumByName(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return catalog.Medium{Owner: u.Name}, api.CheckBucketName(name)
 	}
@@ -112,9 +121,8 @@ func accessKeyMessage(k catalog.AccessKey) *atollv1.AccessKey {
 	return m
 }
 
-// ListAccessKeys implements api.S3.
-func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
-	keys, err := b.cat.AccessKeys(ctx)
+func (svc *s3Service) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
+	keys, err := svc.cat.AccessKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +132,7 @@ func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysR
 			continue
 		}
 		if len(k.OnlyBuckets) > 0 {
-			if k.Bucket, k.BucketDeleted, err = b.nameBuckets(ctx, k.OnlyBuckets); err != nil {
+			if k.Bucket, k.BucketDeleted, err = svc.nameBuckets(ctx, k.OnlyBuckets); err != nil {
 				return nil, err
 			}
 		}
@@ -134,8 +142,8 @@ func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysR
 }
 
 // nameBuckets joins the names of those media that are live, and reports whether none is.
-func (b *Backend) nameBuckets(ctx context.Context, ids []atoll.MediumID) (_ string, deleted bool, _ error) {
-	media, err := b.cat.MediaOf(ctx, ids)
+func (svc *s3Service) nameBuckets(ctx context.Context, ids []atoll.MediumID) (_ string, deleted bool, _ error) {
+	media, err := svc.cat.MediaOf(ctx, ids)
 	var names []string
 	for _, id := range ids {
 		if media[id].State == catalog.MediumLive {
@@ -145,15 +153,14 @@ func (b *Backend) nameBuckets(ctx context.Context, ids []atoll.MediumID) (_ stri
 	return cmp.Or(strings.Join(names, ","), "-"), len(names) == 0, err
 }
 
-// RevokeAccessKey implements api.S3.
-func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
-	k, err := b.cat.AccessKey(ctx, r.Id)
+func (svc *s3Service) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
+	k, err := svc.cat.AccessKey(ctx, r.Id)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, `"atoll s3 key ls" lists those that exist`)
 	}
 	if err == nil {
 		api.NoteKind(ctx, k.ID, "access key")
-		err = b.cat.RevokeAccessKeys(ctx, k)
+		err = svc.cat.RevokeAccessKeys(ctx, k)
 	}
 	if err != nil {
 		return nil, err
@@ -167,13 +174,13 @@ func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKe
 func outlastS3Caches(ctx context.Context) { _ = retry.Sleep(ctx, atoll.S3RevokeWait) }
 
 // revokeAccessKeysOf revokes the keys of a user who is about to be removed, and those for that user's buckets.
-func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
-	keys, err := b.cat.AccessKeys(ctx)
+func (svc *userService) revokeAccessKeysOf(ctx context.Context, user string) error {
+	keys, err := svc.cat.AccessKeys(ctx)
 	keys = slices.DeleteFunc(keys, func(k catalog.AccessKey) bool { return k.User != user && k.BucketOwner != user })
 	if err != nil || len(keys) == 0 {
 		return err
 	}
-	if err := b.cat.RevokeAccessKeys(ctx, keys...); err != nil {
+	if err := svc.cat.RevokeAccessKeys(ctx, keys...); err != nil {
 		return err
 	}
 	return retry.Sleep(ctx, atoll.S3RevokeWait)
@@ -188,9 +195,9 @@ func (r rights) createAccessKey(_ context.Context, q *atollv1.CreateAccessKeyReq
 }
 
 func (r rights) revokeAccessKey(ctx context.Context, q *atollv1.RevokeAccessKeyRequest) error {
-	k, err := r.b.cat.AccessKey(ctx, q.Id)
+	k, err := r.gate.cat.AccessKey(ctx, q.Id)
 	if err != nil {
-		return unlessMissing(err)
+		return naming.UnlessMissing(err)
 	}
 	return r.mine("access key", k.ID, k.User)
 }

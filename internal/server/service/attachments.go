@@ -14,7 +14,9 @@ import (
 	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 const (
@@ -24,55 +26,49 @@ const (
 	maxAttachmentText = 128
 )
 
-// AttachVolume implements api.Backend.
-func (b *Backend) AttachVolume(ctx context.Context, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
-	return atPrimary(ctx, b, r, b.attachVolumeHere)
-}
-
-// FenceVolume implements api.Backend.
-func (b *Backend) FenceVolume(ctx context.Context, r *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
-	return atPrimary(ctx, b, r, b.fenceVolumeHere)
-}
-
-func (b *Backend) attachVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
-	id, err := parseAttachmentID(r.Id)
-	if err != nil {
-		return nil, err
-	}
-	if r.Host == "" || len(r.Host) > maxAttachmentHost || len(r.Slot) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
-		return nil, fmt.Errorf("attach volume %q: want a host of 1 to %d printable bytes, and a slot of at most %d: %w", rec.Name, maxAttachmentHost, maxAttachmentText, atoll.ErrInvalid)
-	}
-	a := export.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
-	var fenced []export.Attachment
-	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
-		fenced, err = export.Of(o).Attach(ctx, a, r.Force)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &atollv1.AttachVolumeResponse{Fenced: b.noteFenced(ctx, rec, fenced)}, nil
-}
-
-func (b *Backend) fenceVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.FenceVolumeRequest) (_ *atollv1.FenceVolumeResponse, err error) {
-	var id atoll.UUID
-	if r.Id != "" {
-		if id, err = parseAttachmentID(r.Id); err != nil {
+func (svc *volumeService) AttachVolume(ctx context.Context, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.AttachVolumeResponse, error) {
+		id, err := parseAttachmentID(r.Id)
+		if err != nil {
 			return nil, err
 		}
-	}
-	var fenced []export.Attachment
-	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
-		fenced, err = export.Of(o).Fence(ctx, id)
-		return err
+		if r.Host == "" || len(r.Host) > maxAttachmentHost || len(r.Slot) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
+			return nil, fmt.Errorf("attach volume %q: want a host of 1 to %d printable bytes, and a slot of at most %d: %w", rec.Name, maxAttachmentHost, maxAttachmentText, atoll.ErrInvalid)
+		}
+		a := export.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
+		var fenced []export.Attachment
+		err = manage.Use(ctx, svc.media, rec, func(o *mediaset.Handle) (err error) {
+			fenced, err = export.Of(o).Attach(ctx, a, r.Force)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		return &atollv1.AttachVolumeResponse{Fenced: svc.noteFenced(ctx, rec, fenced)}, nil
 	})
-	if mediaset.Unopenable(err) {
-		fenced, err = b.fenceUnopenable(ctx, rec, id)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return &atollv1.FenceVolumeResponse{Fenced: b.noteFenced(ctx, rec, fenced)}, nil
+}
+
+func (svc *volumeService) FenceVolume(ctx context.Context, r *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (_ *atollv1.FenceVolumeResponse, err error) {
+		var id atoll.UUID
+		if r.Id != "" {
+			if id, err = parseAttachmentID(r.Id); err != nil {
+				return nil, err
+			}
+		}
+		var fenced []export.Attachment
+		err = manage.Use(ctx, svc.media, rec, func(o *mediaset.Handle) (err error) {
+			fenced, err = export.Of(o).Fence(ctx, id)
+			return err
+		})
+		if mediaset.Unopenable(err) {
+			fenced, err = svc.fenceUnopenable(ctx, rec, id)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return &atollv1.FenceVolumeResponse{Fenced: svc.noteFenced(ctx, rec, fenced)}, nil
+	})
 }
 
 func parseAttachmentID(text string) (id atoll.UUID, err error) {
@@ -83,9 +79,9 @@ func parseAttachmentID(text string) (id atoll.UUID, err error) {
 }
 
 // noteFenced records an event for each attachment and returns their messages.
-func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []export.Attachment) []*atollv1.Attachment {
+func (svc *volumeService) noteFenced(ctx context.Context, rec catalog.Medium, fenced []export.Attachment) []*atollv1.Attachment {
 	for _, a := range fenced {
-		b.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name, MediumKind: rec.Kind})
+		svc.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name, MediumKind: rec.Kind})
 	}
 	return attachmentMessages(fenced, nil)
 }

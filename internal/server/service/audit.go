@@ -16,61 +16,63 @@ import (
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
-// Noted implements api.Backend. It records the events of a call that changed something, or that was refused.
-func (b *Backend) Noted(ctx context.Context, c api.Call) {
-	for _, e := range b.eventsOf(ctx, withoutSecret(ctx, c)) {
+// Auditor turns calls into events.
+type Auditor struct {
+	cat  *catalog.Catalog
+	rpcs rpcTable
+	note func(context.Context, catalog.Event)
+}
+
+// Noted implements api.Auditor. It records the events of a call that changed something, or that was refused.
+func (au *Auditor) Noted(ctx context.Context, c api.Call) {
+	for _, e := range au.eventsOf(ctx, withoutSecret(ctx, c)) {
 		e.Actor, e.Topic = c.Peer, c.What
-		b.note(ctx, e)
+		au.note(ctx, e)
 	}
 }
 
-// callEvent is the event of a call about a medium.
-func callEvent(name string, kind catalog.MediumKind, format string, args ...any) catalog.Event {
-	return catalog.Event{Kind: "call", Text: fmt.Sprintf(format, args...), Object: name, MediumKind: kind}
-}
-
 // noteReplaced records that a rename has moved its target to the trash.
-func (b *Backend) noteReplaced(ctx context.Context, old catalog.Medium) {
-	b.note(ctx, catalog.Event{Kind: "medium", Text: "moved to the trash: a rename replaced it", Object: old.Name, MediumKind: old.Kind})
+func (svc *namespaceService) noteReplaced(ctx context.Context, old catalog.Medium) {
+	svc.note(ctx, catalog.Event{Kind: "medium", Text: "moved to the trash: a rename replaced it", Object: old.Name, MediumKind: old.Kind})
 }
 
 // eventsOf says what a call did, with one event for each medium. It goes by the request and the response
 // alone, because the call may have run at another server.
-func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
+func (au *Auditor) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 	if c.Err != nil {
-		return b.refusalEvents(ctx, c)
+		return au.refusalEvents(ctx, c)
 	}
 	if dry, ok := c.Request.(interface{ GetDryRun() bool }); ok && dry.GetDryRun() {
 		return nil
 	}
 	if c.Failed { // The error is left out, since it may quote a secret.
-		e := b.attemptEvent(ctx, c)
+		e := au.attemptEvent(ctx, c)
 		e.Text += " failed, and may have taken effect"
 		return []catalog.Event{e}
 	}
-	return b.changeEvents(ctx, c)
+	return au.changeEvents(ctx, c)
 }
 
 // attemptEvent says what a call without a response has asked for.
-func (b *Backend) attemptEvent(ctx context.Context, c api.Call) catalog.Event {
+func (au *Auditor) attemptEvent(ctx context.Context, c api.Call) catalog.Event {
 	ctx, cancel := context.WithCancel(ctx)
 	cancel() // The catalog may be what has failed, so no lookup waits for it.
 	switch q := c.Request.(type) {
 	case *atollv1.SetGrantRequest:
 		return grantEvent(&atollv1.Grant{Path: q.Path, User: q.User, Access: q.Access})
 	case *atollv1.DeleteVolumeRequest:
-		return b.mediumEvent(ctx, q.Name, "delete {kind}"+either(q.Now, " permanently", ""))
+		return au.mediumEvent(ctx, q.Name, "delete {kind}"+either(q.Now, " permanently", ""))
 	case *atollv1.RenameRequest, *atollv1.MoveToTrashRequest, *atollv1.CloneVersionRequest, *atollv1.SetPropertiesRequest,
 		*atollv1.SetScheduleRequest, *atollv1.SetQuotaRequest, *atollv1.DeleteVersionRequest, *atollv1.UpdateVersionRequest,
 		*atollv1.SetNodeRequest, *atollv1.DrainHostRequest, *atollv1.PruneRemoteRequest: // Their one event needs no response.
-		return b.changeEvents(ctx, c)[0]
+		return au.changeEvents(ctx, c)[0]
 	}
 	text, object := describeRightsCall(c)
 	return catalog.Event{Kind: "call", Text: text, Object: object}
 }
 
 // changeEvents is eventsOf for a call that has succeeded.
-func (b *Backend) changeEvents(ctx context.Context, c api.Call) []catalog.Event {
+func (au *Auditor) changeEvents(ctx context.Context, c api.Call) []catalog.Event {
 	c.What, c.Object = describeRightsCall(c)
 	switch q := c.Request.(type) {
 	case *atollv1.PurgeTrashRequest: // PurgeTrash records each medium as it deletes it.
@@ -81,7 +83,7 @@ func (b *Backend) changeEvents(ctx context.Context, c api.Call) []catalog.Event 
 		}
 		var events []catalog.Event
 		for _, v := range response[atollv1.CreateVersionResponse](c).GetVersions() {
-			events = append(events, b.mediumEvent(ctx, v.Medium+"@"+versionLabel(v), "create version {version} of {kind}"))
+			events = append(events, au.mediumEvent(ctx, v.Medium+"@"+versionLabel(v), "create version {version} of {kind}"))
 		}
 		return events
 	case *atollv1.DeleteVersionRequest:
@@ -113,14 +115,14 @@ func (b *Backend) changeEvents(ctx context.Context, c api.Call) []catalog.Event 
 		}
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}
-	if e, is := b.remoteEvent(ctx, c); is {
+	if e, is := au.remoteEvent(ctx, c); is {
 		return []catalog.Event{e}
 	}
 	spec, text, related := describeCall(c)
 	if spec == "" {
 		return []catalog.Event{{Kind: "call", Text: c.What, Object: c.Object}}
 	}
-	e := b.mediumEvent(ctx, spec, text)
+	e := au.mediumEvent(ctx, spec, text)
 	e.Related = related
 	if related != "" { // The name is added last, because it may look like a placeholder.
 		e.Text += " " + related
@@ -238,14 +240,14 @@ func describeVersionCall(c api.Call) (spec, text string) {
 }
 
 // refusalEvents describes a call that was not allowed.
-func (b *Backend) refusalEvents(ctx context.Context, c api.Call) []catalog.Event {
+func (au *Auditor) refusalEvents(ctx context.Context, c api.Call) []catalog.Event {
 	e := catalog.Event{Text: c.What, Object: c.Object}
 	if q, ok := c.Request.(*atollv1.SetNodeRequest); ok {
 		e.Object = fmt.Sprintf("node %d", q.Id)
 	}
-	if row, err := b.rpcs.of(c.Request); err == nil && row.medium != "" {
+	if row, err := au.rpcs.of(c.Request); err == nil && row.medium != "" {
 		if names := row.names(c.Request); len(names) > 0 && names[0] != "" {
-			e = b.mediumEvent(ctx, names[0], strings.Replace(c.What, "volume", "{kind}", 1))
+			e = au.mediumEvent(ctx, names[0], strings.Replace(c.What, "volume", "{kind}", 1))
 		}
 	}
 	e.Class = catalog.RefusalEvents
@@ -254,18 +256,18 @@ func (b *Backend) refusalEvents(ctx context.Context, c api.Call) []catalog.Event
 }
 
 // mediumEvent is the event of a call about NAME[@VERSION], with {kind} and {version} in text filled in.
-func (b *Backend) mediumEvent(ctx context.Context, spec, text string) catalog.Event {
+func (au *Auditor) mediumEvent(ctx context.Context, spec, text string) catalog.Event {
 	name, version, _ := naming.SplitName(spec)
 	kind, word := catalog.MediumKind(api.NotedKind(ctx, name)), "medium"
 	if kind == "" {
-		if rec, err := b.cat.MediumByName(ctx, name); err == nil {
+		if rec, err := au.cat.MediumByName(ctx, name); err == nil {
 			kind = rec.Kind
 		}
 	}
 	if kind != "" {
 		word = naming.KindName(kind)
 	}
-	e := callEvent(name, kind, "%s", strings.NewReplacer("{kind}", word, "{version}", version).Replace(text))
+	e := catalog.CallEvent(name, kind, "%s", strings.NewReplacer("{kind}", word, "{version}", version).Replace(text))
 	e.Version = version
 	return e
 }

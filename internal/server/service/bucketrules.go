@@ -20,27 +20,26 @@ type BucketGateway interface {
 	ExpiringObjects(ctx context.Context, m catalog.Medium, lifecycle string) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
-// GetBucketRules implements api.S3.
-func (b *Backend) GetBucketRules(ctx context.Context, r *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
-	rec, err := b.findOwnBucket(ctx, r.Name)
+func (svc *s3Service) GetBucketRules(ctx context.Context, r *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
+	rec, err := svc.findOwnBucket(ctx, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	return b.opts.Buckets.BucketRules(ctx, rec)
+	return svc.buckets.BucketRules(ctx, rec)
 }
 
-// SetBucketRules implements api.S3. It refuses a mirror's follower, whose rules the next transfer would replace.
-func (b *Backend) SetBucketRules(ctx context.Context, r *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
-	rec, err := b.findOwnBucket(ctx, r.Name)
+// SetBucketRules serves the API call. It refuses a mirror's follower, whose rules the next transfer would replace.
+func (svc *s3Service) SetBucketRules(ctx context.Context, r *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
+	rec, err := svc.findOwnBucket(ctx, r.Name)
 	if err := cmp.Or(err, mediaset.RefuseReceiving(rec)); err != nil {
 		return nil, err
 	}
-	return &atollv1.SetBucketRulesResponse{}, b.opts.Buckets.SetBucketRules(ctx, rec, r)
+	return &atollv1.SetBucketRulesResponse{}, svc.buckets.SetBucketRules(ctx, rec, r)
 }
 
 // findOwnBucket checks the owner again, because the name may have passed to another user since the call was authorized.
-func (b *Backend) findOwnBucket(ctx context.Context, name string) (catalog.Medium, error) {
-	rec, err := naming.Find(ctx, b.cat, name)
+func (svc *s3Service) findOwnBucket(ctx context.Context, name string) (catalog.Medium, error) {
+	rec, err := naming.Find(ctx, svc.cat, name)
 	if who := auth.Caller(ctx); err == nil && !who.Anonymous() { // Calls within the process have no caller.
 		err = who.Check(auth.Manage, "bucket", rec.Name, rec.Owner)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -15,48 +16,61 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
+	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/storage/controller"
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
-func (b *Backend) findToCheck(ctx context.Context, name string, r *atollv1.CheckVolumeRequest) (catalog.Medium, error) {
+// Checker checks and repairs the media of this server.
+type Checker struct {
+	cat        *catalog.Catalog
+	media      *mediaset.Set
+	monitor    *health.Monitor
+	background *qos.Background
+	log        *slog.Logger
+}
+
+func (f *finder) findToCheck(ctx context.Context, name string, r *atollv1.CheckVolumeRequest) (catalog.Medium, error) {
 	if r.Id == "" {
-		return naming.Find(ctx, b.cat, name)
+		return naming.Find(ctx, f.cat, name)
 	}
 	id, err := atoll.ParseMediumID(r.Id)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.gone(ctx, id)
+	return gone(ctx, f.cat, id)
 }
 
-// checkVolumeHere is CheckVolume at the primary. With readAll every copy of every segment
+// CheckVolume runs at the primary. With readAll every copy of every segment
 // is read on its node and mended first; what could not be is in the answer, as
 // is all that does not fit. An error means that the check could not be made.
-func (b *Backend) checkVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
-	if r.Id != "" {
-		return b.checkGone(ctx, rec, r)
-	}
-	return b.Check(ctx, rec, r.ReadAll)
+func (svc *volumeService) CheckVolume(ctx context.Context, r *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (out *atollv1.CheckVolumeResponse, err error) {
+		if r.Id != "" {
+			return svc.checker.checkGone(ctx, rec, r)
+		}
+		return svc.checker.Check(ctx, rec, r.ReadAll)
+	})
 }
 
 // checkGone checks a medium without a name. A check of one that is restored or
 // purged meanwhile ends with ErrNotExist.
-func (b *Backend) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
+func (ch *Checker) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
 	id, state := rec.ID, rec.State
-	verr := b.volumes.Borrow(ctx, rec, api.Unbounded, func(ctx context.Context, o *mediaset.Handle) error {
-		out, err = b.checkOpen(ctx, o, r.ReadAll)
+	verr := ch.media.Borrow(ctx, rec, api.Unbounded, func(ctx context.Context, o *mediaset.Handle) error {
+		out, err = ch.checkOpen(ctx, o, r.ReadAll)
 		return err
 	})
-	if now, err := b.gone(ctx, id); err != nil || now.State != state {
+	if now, err := gone(ctx, ch.cat, id); err != nil || now.State != state {
 		return nil, errors.Join(err, fmt.Errorf("medium %v was restored or purged while it was checked: %w", id, atoll.ErrNotExist))
 	}
 	return out, verr
 }
 
 // gone returns a medium that was removed: in the trash, or needed by clones.
-func (b *Backend) gone(ctx context.Context, id atoll.MediumID) (catalog.Medium, error) {
-	m, err := b.cat.Medium(ctx, id)
+func gone(ctx context.Context, cat *catalog.Catalog, id atoll.MediumID) (catalog.Medium, error) {
+	m, err := cat.Medium(ctx, id)
 	if err == nil && m.State != catalog.MediumTrashed && m.State != catalog.MediumDetached {
 		err = fmt.Errorf("medium %v is %s: %w", id, m.State, atoll.ErrNotExist)
 	}
@@ -64,26 +78,26 @@ func (b *Backend) gone(ctx context.Context, id atoll.MediumID) (catalog.Medium, 
 }
 
 // Check does what CheckVolume wants of a medium that is this server's.
-func (b *Backend) Check(ctx context.Context, rec catalog.Medium, readAll bool) (*atollv1.CheckVolumeResponse, error) {
-	o, err := b.volumes.Visit(ctx, rec)
+func (ch *Checker) Check(ctx context.Context, rec catalog.Medium, readAll bool) (*atollv1.CheckVolumeResponse, error) {
+	o, err := ch.media.Visit(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
 	defer o.Release()
-	return b.checkOpen(ctx, o, readAll)
+	return ch.checkOpen(ctx, o, readAll)
 }
 
-func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll bool) (*atollv1.CheckVolumeResponse, error) {
+func (ch *Checker) checkOpen(ctx context.Context, o *mediaset.Handle, readAll bool) (*atollv1.CheckVolumeResponse, error) {
 	out := &atollv1.CheckVolumeResponse{}
 	before := o.Volume().Stats().BlocksRead
-	for _, step := range b.checkSteps(o, readAll, out) {
+	for _, step := range ch.checkSteps(o, readAll, out) {
 		for _, err := range split(step(ctx)) {
 			if err := finding(out, err); err != nil {
 				return nil, err
 			}
 		}
 		if ctx.Err() != nil {
-			return nil, b.keepFindings(ctx, o, out)
+			return nil, ch.keepFindings(ctx, o, out)
 		}
 		for _, problem := range out.Problems {
 			progress.From(ctx).Found(problem)
@@ -91,10 +105,10 @@ func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll boo
 	}
 	st := o.Volume().Stats()
 	out.Blocks, out.BytesRead = st.MappedBlocks, (st.BlocksRead-before)*atoll.BlockSize
-	if err := b.monitor.RecordCheck(ctx, o.Medium().Info(), readAll, out); err != nil {
-		b.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID(), "err", err)
+	if err := ch.monitor.RecordCheck(ctx, o.Medium().Info(), readAll, out); err != nil {
+		ch.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID(), "err", err)
 	}
-	if loss, lost := controller.LossOf(b.cat.State(), o.ID()); lost && len(out.Unchecked) > 0 { // No later check can read more.
+	if loss, lost := controller.LossOf(ch.cat.State(), o.ID()); lost && len(out.Unchecked) > 0 { // No later check can read more.
 		out.Problems = append(out.Problems, loss.Text)
 	}
 	return out, nil
@@ -104,7 +118,7 @@ func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll boo
 const segmentCheckBytes = 768
 
 // checkSteps returns the parts of a check. Each claims its own memory, so none waits while it holds some.
-func (b *Backend) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.CheckVolumeResponse) []func(context.Context) error {
+func (ch *Checker) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.CheckVolumeResponse) []func(context.Context) error {
 	withLists := func(step func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			claim, err := o.Volume().ClaimForCheck(ctx, int64(o.Medium().Stats().Segments)*segmentCheckBytes)
@@ -123,7 +137,7 @@ func (b *Backend) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.Chec
 			if len(out.Problems)+len(out.Unchecked) > 0 { // The check has failed, and need not read the damage again.
 				return nil
 			}
-			sum, bad := pass(qos.WithPacer(ctx, b.opts.Background))
+			sum, bad := pass(qos.WithPacer(ctx, ch.background))
 			out.CheckedBytes += sum.Checked * atoll.BlockSize
 			out.DamagedBytes += sum.Damaged * atoll.BlockSize
 			out.RepairedBytes += sum.Repaired * atoll.BlockSize
@@ -136,10 +150,10 @@ func (b *Backend) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.Chec
 
 // keepFindings records what an interrupted check has found, and returns its error. It records it as a check that has not
 // read everything, which neither clears a defect nor calls one beyond repair.
-func (b *Backend) keepFindings(ctx context.Context, o *mediaset.Handle, out *atollv1.CheckVolumeResponse) error {
+func (ch *Checker) keepFindings(ctx context.Context, o *mediaset.Handle, out *atollv1.CheckVolumeResponse) error {
 	own, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
 	defer cancel()
-	return errors.Join(fmt.Errorf("check %q: %w", o.Name(), ctx.Err()), b.monitor.RecordCheck(own, o.Medium().Info(), false, out))
+	return errors.Join(fmt.Errorf("check %q: %w", o.Name(), ctx.Err()), ch.monitor.RecordCheck(own, o.Medium().Info(), false, out))
 }
 
 // maxFindings bounds the lists of an answer.

@@ -43,7 +43,7 @@ func changeClasses(c catalog.Classes, class, cold *string, after *durationpb.Dur
 
 // checkClasses refuses a policy whose classes the cluster cannot supply. What the policy old already asks
 // for passes, so that a medium can be changed while one of its classes is missing.
-func (b *Backend) checkClasses(p, old catalog.Policy) error {
+func checkClasses(cat *catalog.Catalog, p, old catalog.Policy) error {
 	if !p.HasClasses() {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (b *Backend) checkClasses(p, old catalog.Policy) error {
 		return err
 	}
 	for _, need := range p.ClassNeeds() {
-		if err := controller.MayUseClass(b.cat.State(), need); err != nil && !slices.Contains(old.ClassNeeds(), need) {
+		if err := controller.MayUseClass(cat.State(), need); err != nil && !slices.Contains(old.ClassNeeds(), need) {
 			return api.WithHint(err, fmt.Sprintf(`"atoll node ls" lists the nodes, and "atoll node set ID --class %s" labels one`, need.Class))
 		}
 	}
@@ -65,7 +65,7 @@ func withClasses(p catalog.Policy, c catalog.Classes) catalog.Policy {
 }
 
 // checkLabel refuses a class that a node cannot be given now.
-func (b *Backend) checkLabel(label string) error {
+func checkLabel(label string) error {
 	if label == "" {
 		return nil
 	}
@@ -73,32 +73,32 @@ func (b *Backend) checkLabel(label string) error {
 }
 
 // setNodeClass is SetNode for a request with a class.
-func (b *Backend) setNodeClass(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+func (svc *clusterService) setNodeClass(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
 	if r.State != "" || r.Heir != 0 || r.Remove {
 		return nil, fmt.Errorf("set the class and the state of node %d: want one at a time: %w", r.Id, atoll.ErrInvalid)
 	}
 	id, label := atoll.NodeID(r.Id), className(*r.DiskClass)
-	if err := b.checkLabel(label); err != nil {
+	if err := checkLabel(label); err != nil {
 		return nil, err
 	}
-	if err := b.cat.SetNodeLabel(ctx, id, label); err != nil {
+	if err := svc.cat.SetNodeLabel(ctx, id, label); err != nil {
 		return nil, err
 	}
-	b.log.Info("node class set", "node", id, "class", label)
-	return b.node(ctx, id)
+	svc.log.Info("node class set", "node", id, "class", label)
+	return svc.node(ctx, id)
 }
 
 // inheritLabel gives the disk that replaces a node that node's label, unless it has one.
-func (b *Backend) inheritLabel(ctx context.Context, old, heir catalog.Node) error {
+func (svc *clusterService) inheritLabel(ctx context.Context, old, heir catalog.Node) error {
 	if old.Label == "" || heir.ID == 0 || heir.Label != "" {
 		return nil
 	}
-	return b.cat.SetNodeLabel(ctx, heir.ID, old.Label)
+	return svc.cat.SetNodeLabel(ctx, heir.ID, old.Label)
 }
 
 // classSpaces returns the capacity by class. It is empty while all nodes are alike and no class is asked for.
-func (b *Backend) classSpaces(st *catalog.State) (out []*atollv1.ClassSpace) {
-	spaces := st.ClassSpaces(b.defaultReplicas())
+func classSpaces(st *catalog.State, replicas int) (out []*atollv1.ClassSpace) {
+	spaces := st.ClassSpaces(replicas)
 	if len(spaces) < 2 && len(st.Classes) == 0 {
 		return nil
 	}

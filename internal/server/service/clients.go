@@ -37,22 +37,22 @@ type RedisGateway interface {
 	Commands(ctx context.Context) (catalog.Operations, error)
 }
 
-// ListClients implements api.Insight. Each server lists those that are connected to it.
-func (b *Backend) ListClients(ctx context.Context, r *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
-	rec, err := naming.Find(ctx, b.cat, r.Name)
+// ListClients serves the API call. Each server lists those that are connected to it.
+func (svc *insightService) ListClients(ctx context.Context, r *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
+	rec, err := naming.Find(ctx, svc.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, clientsWait)
 	defer cancel()
-	out := b.ownClients(ctx, rec)
+	out := svc.ownClients(ctx, rec)
 	var mu sync.Mutex
-	err = b.router.Others(ctx, func(p catalog.Process, c *api.Client) error {
+	err = svc.router.Others(ctx, func(p catalog.Process, c *api.Client) error {
 		theirs, err := c.Insight.ListClients(api.Forwarding(ctx), r)
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
-			_, name := b.servedBy(catalog.Head{Process: p.ID})
+			_, name := servedBy(svc.cat, catalog.Head{Process: p.ID})
 			out.Unanswered = append(out.Unanswered, cmp.Or(name, p.Host))
 			return err
 		}
@@ -61,7 +61,7 @@ func (b *Backend) ListClients(ctx context.Context, r *atollv1.ListClientsRequest
 		return nil
 	})
 	if err != nil {
-		b.log.Debug("clients of some servers not known", "err", err)
+		svc.log.Debug("clients of some servers not known", "err", err)
 	}
 	if !api.Forwarded(ctx) {
 		for _, a := range export.Attachments(rec) {
@@ -85,20 +85,20 @@ func accessOf(a export.Attachment) string {
 }
 
 // ownClients lists the clients of a medium at this server.
-func (b *Backend) ownClients(ctx context.Context, rec catalog.Medium) *atollv1.ListClientsResponse {
+func (svc *insightService) ownClients(ctx context.Context, rec catalog.Medium) *atollv1.ListClientsResponse {
 	out := &atollv1.ListClientsResponse{}
 	var err error
 	switch rec.Kind {
 	case catalog.KindVolume:
-		out.Clients = b.nbdClients(rec)
+		out.Clients = svc.nbdClients(rec)
 	case catalog.KindFS:
-		out.Clients, err = b.opts.Mounts.Clients(ctx, rec)
+		out.Clients, err = svc.mounts.Clients(ctx, rec)
 	case catalog.KindDB:
-		out.Clients, err = b.opts.Redis.Clients(ctx, rec)
+		out.Clients, err = svc.redis.Clients(ctx, rec)
 	}
-	_, server := b.servedBy(catalog.Head{Process: b.session().ID()})
+	_, server := servedBy(svc.cat, catalog.Head{Process: svc.session().ID()})
 	if err != nil {
-		b.log.Debug("clients not listed", "medium", rec.ID, "err", err)
+		svc.log.Debug("clients not listed", "medium", rec.ID, "err", err)
 		out.Unanswered = []string{server}
 	}
 	for _, c := range out.Clients { // A message's strings must be UTF-8, but what clients have chosen may not be.
@@ -110,8 +110,8 @@ func (b *Backend) ownClients(ctx context.Context, rec catalog.Medium) *atollv1.L
 	return out
 }
 
-func (b *Backend) nbdClients(rec catalog.Medium) (out []*atollv1.Client) {
-	for _, c := range b.opts.Exports.Connections() {
+func (svc *insightService) nbdClients(rec catalog.Medium) (out []*atollv1.Client) {
+	for _, c := range svc.exports.Connections() {
 		export, _, _ := strings.Cut(c.Export, "@@") // A key may follow.
 		if name, version, _ := naming.SplitName(export); name == rec.Name && !c.Forwarded && !atoll.IsCopyName(export) {
 			address, _ := strings.CutPrefix(c.Peer, "tcp:")

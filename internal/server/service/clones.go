@@ -13,11 +13,13 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
-func (b *Backend) findToClone(ctx context.Context, _ string, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
+func (f *finder) findToClone(ctx context.Context, _ string, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
 	name, _, err := naming.SplitSpec(r.Source)
 	if err == nil {
 		err = catalog.ValidateName(r.Name)
@@ -25,41 +27,42 @@ func (b *Backend) findToClone(ctx context.Context, _ string, r *atollv1.CloneVer
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	rec, err := naming.Find(ctx, b.cat, name)
+	rec, err := naming.Find(ctx, f.cat, name)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return rec, b.checkParent(ctx, r.Name, r.NoParents)
+	return rec, checkParent(ctx, f.cat, r.Name, r.NoParents)
 }
 
-// cloneVersionHere is CloneVersion at the primary.
-func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
-	_, spec, err := naming.SplitSpec(r.Source)
-	if err != nil {
-		return nil, err
-	}
-	var made catalog.Medium
-	err = b.useState(ctx, rec, spec, func(o *mediaset.Handle, spec medium.VersionSpec) (err error) {
-		defer b.opts.Stats.Timed(rec.Kind, "clone")()
-		made, err = b.clone(ctx, o, rec, spec, r)
-		return err
+func (svc *versionService) CloneVersion(ctx context.Context, r *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Volume, error) {
+		_, spec, err := naming.SplitSpec(r.Source)
+		if err != nil {
+			return nil, err
+		}
+		var made catalog.Medium
+		err = useState(ctx, svc.media, rec, spec, func(o *mediaset.Handle, spec medium.VersionSpec) (err error) {
+			defer svc.stats.Timed(rec.Kind, "clone")()
+			made, err = svc.clone(ctx, o, rec, spec, r)
+			return err
+		})
+		if mediaset.Unopenable(err) && !spec.IsZero() {
+			made, err = svc.cloneUnopenable(ctx, rec, spec, r, err)
+		}
+		if err != nil {
+			return nil, naming.Taken("clone "+r.Source+" to", r.Name, err)
+		}
+		if rec.Parent != nil {
+			svc.monitor.ReviseClone(ctx, made.ID)
+		}
+		svc.log.Info("volume cloned", "medium", made.ID, "name", made.Name, "parent", rec.ID, "ver", made.Parent.Version)
+		return svc.describer.describe(made), nil
 	})
-	if mediaset.Unopenable(err) && !spec.IsZero() {
-		made, err = b.cloneUnopenable(ctx, rec, spec, r, err)
-	}
-	if err != nil {
-		return nil, naming.Taken("clone "+r.Source+" to", r.Name, err)
-	}
-	if rec.Parent != nil {
-		b.monitor.ReviseClone(ctx, made.ID)
-	}
-	b.log.Info("volume cloned", "medium", made.ID, "name", made.Name, "parent", rec.ID, "ver", made.Parent.Version)
-	return b.describe(made), nil
 }
 
 // clone makes a clone of an open volume.
-func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, spec medium.VersionSpec, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
-	if _, err := b.cat.Entry(ctx, r.Name); err == nil { // Checking early avoids making a needless version.
+func (svc *versionService) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, spec medium.VersionSpec, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
+	if _, err := svc.cat.Entry(ctx, r.Name); err == nil { // Checking early avoids making a needless version.
 		return catalog.Medium{}, fmt.Errorf("clone %q to %q: %w", r.Source, r.Name, atoll.ErrExist)
 	}
 	m, err := newClone(o.Medium().Info(), rec, r)
@@ -68,7 +71,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 	}
 	var v medium.Version
 	if spec.IsZero() {
-		props := versionProps(rec, map[string]string{medium.PropForClone: "true"})
+		props := manage.VersionProps(rec, map[string]string{medium.PropForClone: "true"})
 		v, err = o.Backup(ctx, volume.BackupOptions{Memo: "for the clone " + shorten(r.Name), Props: props})
 	} else {
 		v, err = mediaset.Resolve(o, spec)
@@ -80,7 +83,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 		return catalog.Medium{}, err
 	}
 	m.Size = v.Size
-	return medium.Clone(ctx, b.volumes.MediumOptions(), o.Medium(), v.Number, m)
+	return medium.Clone(ctx, svc.media.MediumOptions(), o.Medium(), v.Number, m)
 }
 
 // newClone returns the record of a clone of rec. open is that medium's record as its primary has it.
@@ -99,29 +102,30 @@ func shorten(name string) string {
 }
 
 // checkParent refuses a new name whose directory is missing, if noParents is set.
-func (b *Backend) checkParent(ctx context.Context, name string, noParents bool) error {
+func checkParent(ctx context.Context, cat *catalog.Catalog, name string, noParents bool) error {
 	if !noParents {
 		return nil
 	}
-	_, err := b.cat.Entry(ctx, catalog.ParentPath(name))
+	_, err := cat.Entry(ctx, catalog.ParentPath(name))
 	if err != nil {
 		return api.WithHint(fmt.Errorf("directory of %q: %w", name, err), "create it first")
 	}
 	return nil
 }
 
-// flattenHere is Flatten at the primary.
-func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv1.FlattenRequest) (*atollv1.Task, error) {
-	if rec.Parent == nil {
-		return nil, fmt.Errorf("flatten %s, which is not a clone: %w", naming.Called(rec), atoll.ErrInvalid)
-	}
-	admit := func(o *mediaset.Handle) error { return o.Admit("") }
-	return b.startTask(ctx, "flatten", rec, admit, func(ctx context.Context, o *mediaset.Handle, t *task) error {
-		defer b.monitor.ReviseClone(ctx, rec.ID)
-		if rec.Kind == catalog.KindVolume {
-			return o.Volume().Flatten(ctx, t.progress)
+func (svc *versionService) Flatten(ctx context.Context, r *atollv1.FlattenRequest) (*atollv1.Task, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Task, error) {
+		if rec.Parent == nil {
+			return nil, fmt.Errorf("flatten %s, which is not a clone: %w", naming.Called(rec), atoll.ErrInvalid)
 		}
-		return o.Volume().Flatten(ctx, inData(ctx, o, t.progress))
+		admit := func(o *mediaset.Handle) error { return o.Admit("") }
+		return svc.tasks.startTask(ctx, "flatten", rec, admit, func(ctx context.Context, o *mediaset.Handle, t *task) error {
+			defer svc.monitor.ReviseClone(ctx, rec.ID)
+			if rec.Kind == catalog.KindVolume {
+				return o.Volume().Flatten(ctx, t.progress)
+			}
+			return o.Volume().Flatten(ctx, inData(ctx, o, t.progress))
+		})
 	})
 }
 
@@ -147,29 +151,28 @@ func inData(ctx context.Context, o *mediaset.Handle, progress func(done, total i
 	}
 }
 
-// ListChildren implements api.Versions.
-func (b *Backend) ListChildren(ctx context.Context, r *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
+func (svc *versionService) ListChildren(ctx context.Context, r *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
 	name, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
-	rec, err := naming.Find(ctx, b.cat, name)
+	rec, err := naming.Find(ctx, svc.cat, name)
 	if err != nil {
 		return nil, err
 	}
 	number := uint64(0)
 	if !spec.IsZero() {
-		if number, err = b.versionNumber(ctx, rec, spec); err != nil {
+		if number, err = svc.versionNumber(ctx, rec, spec); err != nil {
 			return nil, err
 		}
 	}
 	out := &atollv1.ListChildrenResponse{}
-	return out, b.children(ctx, rec, number, r.Descendants, out, 0)
+	return out, svc.children(ctx, rec, number, r.Descendants, out, 0)
 }
 
 // versionNumber finds the number of a version without having to be the volume's primary.
-func (b *Backend) versionNumber(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec) (uint64, error) {
-	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+func (svc *versionService) versionNumber(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec) (uint64, error) {
+	list, err := svc.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
 	if err != nil {
 		return 0, err
 	}
@@ -188,8 +191,8 @@ func (b *Backend) versionNumber(ctx context.Context, rec catalog.Medium, spec me
 const maxDepth = 1000
 
 // children adds the clones of a medium, of one version if number is not 0.
-func (b *Backend) children(ctx context.Context, rec catalog.Medium, number uint64, deep bool, out *atollv1.ListChildrenResponse, depth int) error {
-	list, err := b.clones(ctx, rec.ID)
+func (svc *versionService) children(ctx context.Context, rec catalog.Medium, number uint64, deep bool, out *atollv1.ListChildrenResponse, depth int) error {
+	list, err := manage.Clones(ctx, svc.cat, rec.ID)
 	if err != nil {
 		return err
 	}
@@ -206,7 +209,7 @@ func (b *Backend) children(ctx context.Context, rec catalog.Medium, number uint6
 		if err != nil {
 			return err
 		}
-		if err := b.children(ctx, catalog.Medium{ID: id, Name: c.Name}, 0, true, out, depth+1); err != nil {
+		if err := svc.children(ctx, catalog.Medium{ID: id, Name: c.Name}, 0, true, out, depth+1); err != nil {
 			return err
 		}
 	}

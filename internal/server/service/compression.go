@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 // withCompression returns c with the setting that a request has. Without it and a cold class, the age goes too.
@@ -38,23 +39,20 @@ func compressionMessage(compress bool, s catalog.CompressionSummary) *atollv1.Co
 	return &atollv1.Compression{PlainBytes: s.Plain, StoredBytes: s.Stored, SavedBytes: s.Saved(), WaitingBytes: s.Waiting, SkippedBytes: s.Skipped}
 }
 
-// EstimateCompression implements api.Backend.
-func (b *Backend) EstimateCompression(ctx context.Context, r *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
-	return atPrimary(ctx, b, r, b.estimateCompressionHere)
-}
-
-func (b *Backend) estimateCompressionHere(ctx context.Context, rec catalog.Medium, _ *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
-	if err := checkCompression(true, rec.Kind); err != nil {
-		return nil, err
-	}
-	o, err := b.volumes.Acquire(ctx, rec)
-	if err != nil {
-		return nil, err
-	}
-	defer o.Release()
-	e, err := o.Volume().EstimateCompression(ctx)
-	if err != nil {
-		return nil, naming.Named(err, rec)
-	}
-	return &atollv1.EstimateCompressionResponse{PlainBytes: e.Plain, StoredBytes: e.Stored, SampledBytes: e.Sampled}, nil
+func (svc *volumeService) EstimateCompression(ctx context.Context, r *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.EstimateCompressionResponse, error) {
+		if err := checkCompression(true, rec.Kind); err != nil {
+			return nil, err
+		}
+		o, err := svc.media.Acquire(ctx, rec)
+		if err != nil {
+			return nil, err
+		}
+		defer o.Release()
+		e, err := o.Volume().EstimateCompression(ctx)
+		if err != nil {
+			return nil, naming.Named(err, rec)
+		}
+		return &atollv1.EstimateCompressionResponse{PlainBytes: e.Plain, StoredBytes: e.Stored, SampledBytes: e.Sampled}, nil
+	})
 }

@@ -5,7 +5,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/url"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -14,9 +17,8 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/settings"
 )
 
-// Config implements api.Backend.
-func (b *Backend) Config(ctx context.Context) ([]*atollv1.Setting, error) {
-	o, all := b.cat.State().Overrides, b.opts.Settings()
+func (svc *clusterService) GetConfig(ctx context.Context, _ *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
+	o, all := svc.cat.State().Overrides, svc.settings()
 	if o.MinReplicas > 0 { // Servers have no such setting of their own.
 		all = append(all, &atollv1.Setting{Key: "min-replicas"})
 	}
@@ -30,18 +32,17 @@ func (b *Backend) Config(ctx context.Context) ([]*atollv1.Setting, error) {
 		}
 	}
 	if o.Webhook.Exists() {
-		all = append(all, b.webhookMessage(o.Webhook, api.CallerOf(ctx).Root))
+		all = append(all, svc.webhookMessage(o.Webhook, api.CallerOf(ctx).Root))
 	}
-	return all, nil
+	return &atollv1.GetConfigResponse{Settings: all}, nil
 }
 
-// SetConfig implements api.Backend.
-func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+func (svc *clusterService) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
 	var err error
 	if r.Name == webhookSetting {
-		err = b.setWebhook(ctx, r.Value)
+		err = svc.setWebhook(ctx, r.Value)
 	} else {
-		err = b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(ctx, o, r.Name, r.Value) })
+		err = svc.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return svc.override(ctx, o, r.Name, r.Value) })
 	}
 	if err != nil {
 		return nil, fmt.Errorf("setting %.64q: %w", r.Name, err)
@@ -50,10 +51,10 @@ func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*
 }
 
 // override sets one field of o, or clears it if value is empty.
-func (b *Backend) override(ctx context.Context, o *catalog.Overrides, name, value string) (err error) {
+func (svc *clusterService) override(ctx context.Context, o *catalog.Overrides, name, value string) (err error) {
 	switch name {
 	case "max-lock":
-		return b.setMaxLock(ctx, o, value)
+		return svc.setMaxLock(ctx, o, value)
 	case "min-replicas":
 		o.MinReplicas, err = settings.ParseMinReplicas(cmp.Or(value, "0"))
 		return cmp.Or(err, settings.CheckMinReplicas(o.MinReplicas))
@@ -91,4 +92,32 @@ func (b *Backend) override(ctx context.Context, o *catalog.Overrides, name, valu
 			"change other settings in each server's configuration, and restart it")
 	}
 	return err
+}
+
+const (
+	webhookSetting = "webhook"
+	maxWebhookURL  = 2048
+)
+
+// setWebhook changes the webhook, or removes it if address is empty. Its errors do not quote the address, which is a secret.
+func (svc *clusterService) setWebhook(ctx context.Context, address string) error {
+	if address == "" {
+		return svc.cat.SetWebhook(ctx, "", svc.keys)
+	}
+	u, err := url.Parse(address)
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Hostname() == "" || len(address) > maxWebhookURL || strings.ContainsFunc(address, unicode.IsSpace) {
+		return fmt.Errorf("want an http:// or https:// URL without spaces, of at most %d bytes: %w", maxWebhookURL, atoll.ErrInvalid)
+	}
+	return svc.cat.SetWebhook(ctx, address, svc.keys)
+}
+
+// webhookMessage shows even an administrator only the host, since settings get pasted into reports.
+func (svc *clusterService) webhookMessage(w catalog.Webhook, admin bool) *atollv1.Setting {
+	s := &atollv1.Setting{Key: webhookSetting, Value: "***", Origin: "atoll config set"}
+	address, keyErr := w.Address(svc.keys)
+	if u, err := url.Parse(address); keyErr == nil && err == nil && admin {
+		s.Value = u.Scheme + "://" + u.Host + "/***"
+	}
+	return s
 }

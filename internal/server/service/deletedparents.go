@@ -7,14 +7,15 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/manage"
 )
 
 // maxKept bounds the list of deleted media in an answer.
 const maxKept = 32
 
 // kept lists deleted media that clones need.
-func (b *Backend) kept(ctx context.Context) ([]*atollv1.KeptMedium, error) {
-	media, err := b.cat.Deleting(ctx, 0, 4*maxKept)
+func (svc *clusterService) kept(ctx context.Context) ([]*atollv1.KeptMedium, error) {
+	media, err := svc.cat.Deleting(ctx, 0, 4*maxKept)
 	if err != nil {
 		return nil, err
 	}
@@ -24,7 +25,7 @@ func (b *Backend) kept(ctx context.Context) ([]*atollv1.KeptMedium, error) {
 			continue
 		}
 		k := &atollv1.KeptMedium{Id: m.ID.String(), Name: m.Name, Bytes: keptBytes(m)}
-		clones, err := b.clones(ctx, m.ID)
+		clones, err := manage.Clones(ctx, svc.cat, m.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -43,9 +44,9 @@ func keptBytes(m catalog.Medium) int64 {
 }
 
 // keptFor sums up what the deleted parents of a clone take.
-func (b *Backend) keptFor(ctx context.Context, rec catalog.Medium) (sum int64) {
+func (svc *volumeService) keptFor(ctx context.Context, rec catalog.Medium) (sum int64) {
 	for _, a := range rec.Ancestors {
-		if m, err := b.cat.Medium(ctx, a.Medium); err == nil && m.State == catalog.MediumDetached {
+		if m, err := svc.cat.Medium(ctx, a.Medium); err == nil && m.State == catalog.MediumDetached {
 			sum += keptBytes(m)
 		}
 	}

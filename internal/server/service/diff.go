@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -18,8 +20,9 @@ import (
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
-// Diff implements api.Versions.
-func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+func (svc *versionService) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
+	send, stop := api.ReportInDiff(ctx, out.Conn().RequestHeader(), out.Send)
+	defer stop()
 	name, to, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return err
@@ -37,37 +40,37 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	if r.Keys || r.AnyKind {
 		find = naming.Find
 	}
-	rec, err := find(ctx, b.cat, name)
+	rec, err := find(ctx, svc.cat, name)
 	if err != nil {
 		return err
 	}
-	if c, err := b.router.Owner(ctx, rec.ID); err != nil {
+	if c, err := svc.router.Owner(ctx, rec.ID); err != nil {
 		return err
 	} else if c != nil {
 		return relayDiff(ctx, c.Client, r, send)
 	}
-	defer b.opts.Stats.Timed(rec.Kind, "diff")()
+	defer svc.stats.Timed(rec.Kind, "diff")()
 	if r.Keys {
-		return b.diffKeys(ctx, name, r, send)
+		return svc.diffKeys(ctx, name, r, send)
 	}
-	err = b.useState(ctx, rec, to, func(o *mediaset.Handle, to medium.VersionSpec) error {
+	err = useState(ctx, svc.media, rec, to, func(o *mediaset.Handle, to medium.VersionSpec) error {
 		resolve := func(spec medium.VersionSpec) (medium.Version, error) { return mediaset.Resolve(o, spec) }
 		return diff(ctx, o.Volume(), resolve, from, to, r, send)
 	})
 	if mediaset.Unopenable(err) && !to.IsZero() {
-		return b.diffUnopenable(ctx, rec, from, to, r, send, err)
+		return svc.diffUnopenable(ctx, rec, from, to, r, send, err)
 	}
 	return err
 }
 
 // diffKeys sends which keys differ between two states of a database.
-func (b *Backend) diffKeys(ctx context.Context, name string, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+func (svc *versionService) diffKeys(ctx context.Context, name string, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
 	if r.From == "" {
 		return fmt.Errorf("diff of database %q: want a version to compare with: %w", name, atoll.ErrInvalid)
 	}
 	var states [2]*db.DB
 	for i, spec := range []string{name + "@" + r.From, strings.TrimSuffix(r.Name, "@cur")} {
-		s, err := b.volumes.OpenEngineByName(ctx, catalog.KindDB, spec)
+		s, err := svc.media.OpenEngineByName(ctx, catalog.KindDB, spec)
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,6 @@
-// Package service implements the calls of the control API about media, versions, names,
-// the trash, users, tasks and nodes. Packages member, health and frontend/files serve the
-// rest; package api is the transport.
+// Package service implements the control API, with one type for each service of atoll.proto. New gives
+// each what it uses. Packages mirror, signon and frontend/files have their own services; package manage
+// has the calls that background work makes too; package api is the transport.
 //
 // The life of a call about a medium: its name is looked up in the catalog; if another
 // server is the primary, the call is forwarded there; otherwise the medium is opened here,

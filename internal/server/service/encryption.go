@@ -13,10 +13,23 @@ import (
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 // rewrapSlice is how long one call of RotateKey wraps keys.
 const rewrapSlice = 8 * time.Second
+
+// encryptionService serves EncryptionService.
+type encryptionService struct {
+	cat       *catalog.Catalog
+	router    *route.Router
+	calls     route.Forwarder
+	tasks     *taskService
+	keys      *crypt.Keyring
+	keySource crypt.Source
+	session   func() *catalog.Session
+	note      func(context.Context, catalog.Event)
+}
 
 func encryptionOf(r catalog.Medium) string {
 	switch {
@@ -36,7 +49,7 @@ func keyTexts(ids []crypt.KeyID) (texts []string) {
 }
 
 // describeEncryption returns the cluster's encryption state, and leaves it to the caller to count media.
-func (b *Backend) describeEncryption(st *catalog.State) *atollv1.Encryption {
+func describeEncryption(st *catalog.State) *atollv1.Encryption {
 	key, state := st.Encryption.Key, api.EncryptionOn
 	if len(st.Encryption.Former) > 0 {
 		state = api.EncryptionRotating
@@ -55,10 +68,9 @@ func (b *Backend) describeEncryption(st *catalog.State) *atollv1.Encryption {
 	return &atollv1.Encryption{State: state, KeyId: string(key), FormerKeyIds: keyTexts(st.Encryption.Former), ServersWithoutKey: st.ServersWithout(key)}
 }
 
-// GetEncryption implements api.Encryption.
-func (b *Backend) GetEncryption(ctx context.Context, _ *atollv1.GetEncryptionRequest) (*atollv1.GetEncryptionResponse, error) {
-	out := &atollv1.GetEncryptionResponse{Encryption: b.describeEncryption(b.cat.State())}
-	err := b.cat.EachRecord(ctx, func(r catalog.Medium) error {
+func (svc *encryptionService) GetEncryption(ctx context.Context, _ *atollv1.GetEncryptionRequest) (*atollv1.GetEncryptionResponse, error) {
+	out := &atollv1.GetEncryptionResponse{Encryption: describeEncryption(svc.cat.State())}
+	err := svc.cat.EachRecord(ctx, func(r catalog.Medium) error {
 		state := encryptionOf(r)
 		if state == api.EncryptionOn {
 			out.EncryptedMedia++
@@ -76,26 +88,24 @@ func (b *Backend) GetEncryption(ctx context.Context, _ *atollv1.GetEncryptionReq
 	return out, nil
 }
 
-// ReloadKeys implements api.Encryption.
-func (b *Backend) ReloadKeys(ctx context.Context, _ *atollv1.ReloadKeysRequest) (*atollv1.ReloadKeysResponse, error) {
-	if b.opts.Keys == nil {
+func (svc *encryptionService) ReloadKeys(ctx context.Context, _ *atollv1.ReloadKeysRequest) (*atollv1.ReloadKeysResponse, error) {
+	if svc.keys == nil {
 		return nil, fmt.Errorf("this server has no --key-file or --key-command: %w", crypt.ErrKey)
 	}
-	keys, err := b.opts.KeySource.Read(ctx)
+	keys, err := svc.keySource.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	b.opts.Keys.Set(keys)
-	ids := b.opts.Keys.IDs()
-	if err := b.session().SetKeys(ctx, ids); err != nil {
+	svc.keys.Set(keys)
+	ids := svc.keys.IDs()
+	if err := svc.session().SetKeys(ctx, ids); err != nil {
 		return nil, err
 	}
 	return &atollv1.ReloadKeysResponse{KeyIds: keyTexts(ids)}, nil
 }
 
-// RotateKey implements api.Encryption.
-func (b *Backend) RotateKey(ctx context.Context, r *atollv1.RotateKeyRequest) (*atollv1.RotateKeyResponse, error) {
-	e, err := b.cat.Encryption(ctx)
+func (svc *encryptionService) RotateKey(ctx context.Context, r *atollv1.RotateKeyRequest) (*atollv1.RotateKeyResponse, error) {
+	e, err := svc.cat.Encryption(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -104,25 +114,25 @@ func (b *Backend) RotateKey(ctx context.Context, r *atollv1.RotateKeyRequest) (*
 	}
 	key := e.Key
 	if !r.Resume {
-		if key, err = b.reloadEverywhere(ctx, e); err != nil {
+		if key, err = svc.reloadEverywhere(ctx, e); err != nil {
 			return nil, err
 		}
 	}
 	if key != e.Key {
-		if err := b.cat.BeginRotation(ctx, e, key); err != nil {
+		if err := svc.cat.BeginRotation(ctx, e, key); err != nil {
 			return nil, err
 		}
-		b.note(ctx, catalog.Event{Kind: "security", Text: fmt.Sprintf("cluster key %s replaces %s", key, e.Key)})
+		svc.note(ctx, catalog.Event{Kind: "security", Text: fmt.Sprintf("cluster key %s replaces %s", key, e.Key)})
 	}
 	slice, cancel := context.WithTimeout(ctx, rewrapSlice)
 	defer cancel()
-	changed, err := b.cat.FinishRotation(slice, b.opts.Keys)
+	changed, err := svc.cat.FinishRotation(slice, svc.keys)
 	if err != nil && (slice.Err() == nil || ctx.Err() != nil) {
 		return nil, err
 	}
 	// After a restore, the leader may have come first.
-	if err == nil && !r.Resume && key == e.Key && len(e.Former) == 0 && changed == 0 && !b.cat.State().DeletionPaused() {
-		return nil, api.WithHint(fmt.Errorf("the first key of the %v, %s, is the cluster's key already: %w", b.opts.KeySource, key, atoll.ErrInvalid),
+	if err == nil && !r.Resume && key == e.Key && len(e.Former) == 0 && changed == 0 && !svc.cat.State().DeletionPaused() {
+		return nil, api.WithHint(fmt.Errorf("the first key of the %v, %s, is the cluster's key already: %w", svc.keySource, key, atoll.ErrInvalid),
 			"on every server, put the new key on the first line and keep the present one below it")
 	}
 	return &atollv1.RotateKeyResponse{KeyId: string(key), RewrappedMedia: int32(changed), Done: err == nil}, nil
@@ -130,8 +140,8 @@ func (b *Backend) RotateKey(ctx context.Context, r *atollv1.RotateKeyRequest) (*
 
 // reloadEverywhere has the servers read their keys, and returns the first of this one's. Each
 // must list that and those in use, so that it could restart at any moment of the rotation.
-func (b *Backend) reloadEverywhere(ctx context.Context, e catalog.Encryption) (crypt.KeyID, error) {
-	here, err := b.ReloadKeys(ctx, nil)
+func (svc *encryptionService) reloadEverywhere(ctx context.Context, e catalog.Encryption) (crypt.KeyID, error) {
+	here, err := svc.ReloadKeys(ctx, nil)
 	if err != nil {
 		return "", err
 	}
@@ -145,9 +155,9 @@ func (b *Backend) reloadEverywhere(ctx context.Context, e catalog.Encryption) (c
 		return nil
 	}
 	if err = check(here.KeyIds); err != nil {
-		err = fmt.Errorf("%v: %w", b.opts.KeySource, err)
+		err = fmt.Errorf("%v: %w", svc.keySource, err)
 	}
-	err = errors.Join(err, b.router.Others(ctx, func(p catalog.Process, c *api.Client) error {
+	err = errors.Join(err, svc.router.Others(ctx, func(p catalog.Process, c *api.Client) error {
 		if !catalog.NeedsKeys(p.Roles) && len(p.Keys) == 0 {
 			return nil
 		}
@@ -164,22 +174,19 @@ func (b *Backend) reloadEverywhere(ctx context.Context, e catalog.Encryption) (c
 	return key, nil
 }
 
-// EncryptVolume implements api.Encryption.
-func (b *Backend) EncryptVolume(ctx context.Context, r *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
-	return atPrimary(ctx, b, r, b.encryptVolumeHere)
-}
-
-func (b *Backend) encryptVolumeHere(ctx context.Context, rec catalog.Medium, _ *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
-	if b.opts.Keys == nil {
-		return nil, fmt.Errorf("encrypt %q: its server has no --key-file or --key-command: %w", rec.Name, crypt.ErrKey)
-	}
-	if _, err := b.cat.EnableEncryption(ctx, b.opts.Keys.IDs()[0]); err != nil {
-		return nil, fmt.Errorf("encrypt %q: %w", rec.Name, err)
-	}
-	return b.startTask(ctx, "encrypt", rec, (*mediaset.Handle).AdmitToVersions, func(ctx context.Context, o *mediaset.Handle, t *task) error {
-		if mediaset.Mirrored(o.Medium().Info()) { // The next transfer would discard what is written again.
-			return o.Volume().EncryptNewWrites(ctx, o.Medium())
+func (svc *encryptionService) EncryptVolume(ctx context.Context, r *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Task, error) {
+		if svc.keys == nil {
+			return nil, fmt.Errorf("encrypt %q: its server has no --key-file or --key-command: %w", rec.Name, crypt.ErrKey)
 		}
-		return o.Volume().Encrypt(ctx, o.Medium(), inData(ctx, o, t.progress))
+		if _, err := svc.cat.EnableEncryption(ctx, svc.keys.IDs()[0]); err != nil {
+			return nil, fmt.Errorf("encrypt %q: %w", rec.Name, err)
+		}
+		return svc.tasks.startTask(ctx, "encrypt", rec, (*mediaset.Handle).AdmitToVersions, func(ctx context.Context, o *mediaset.Handle, t *task) error {
+			if mediaset.Mirrored(o.Medium().Info()) { // The next transfer would discard what is written again.
+				return o.Volume().EncryptNewWrites(ctx, o.Medium())
+			}
+			return o.Volume().Encrypt(ctx, o.Medium(), inData(ctx, o, t.progress))
+		})
 	})
 }

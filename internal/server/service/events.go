@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -56,8 +57,7 @@ func isAbout(e catalog.Event, object string) bool {
 	return object == e.Object || object == name || "node "+object == e.Object || object == e.Related || isVersion
 }
 
-// ListEvents implements api.Backend.
-func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, send func(*atollv1.Event) error) error {
+func (svc *memberService) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, out *connect.ServerStream[atollv1.Event]) error {
 	f, err := newEventFilter(r)
 	if err != nil {
 		return err
@@ -68,12 +68,12 @@ func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, 
 	}
 	limit := int(r.Limit)
 	if r.Follow { // The answer begins with the first message.
-		if err := send(&atollv1.Event{}); err != nil {
+		if err := out.Send(&atollv1.Event{}); err != nil {
 			return err
 		}
 	}
 	for {
-		list, rev, err := b.cat.Events(ctx, after)
+		list, rev, err := svc.cat.Events(ctx, after)
 		if err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, 
 			list = list[len(list)-limit:]
 		}
 		for _, e := range list {
-			if err := send(eventMessage(e)); err != nil {
+			if err := out.Send(eventMessage(e)); err != nil {
 				return err
 			}
 		}
@@ -94,10 +94,10 @@ func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, 
 		}
 		limit = 0
 		var sent error
-		err = b.cat.FollowEvents(ctx, rev, func(e catalog.Event) error {
+		err = svc.cat.FollowEvents(ctx, rev, func(e catalog.Event) error {
 			after = max(after, e.ID)
 			if f.wants(e) {
-				sent = send(eventMessage(e))
+				sent = out.Send(eventMessage(e))
 			}
 			return sent
 		})
@@ -106,7 +106,7 @@ func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, 
 		}
 		select { // The catalog was briefly unreachable.
 		case <-time.After(time.Second):
-		case <-b.stopping:
+		case <-svc.stopping:
 			return fmt.Errorf("this server is stopping: %w", atoll.ErrUnavailable)
 		case <-ctx.Done():
 			return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // A user sees what is granted to it beside what it owns, and the directories on the way there.
@@ -40,7 +41,7 @@ func (r rights) accessTo(ctx context.Context, path, id, owner string) (string, e
 	if r.principal().May(auth.Manage, owner) {
 		return "", nil
 	}
-	who, err := r.b.logins.WithGrants(ctx, r.principal())
+	who, err := r.gate.logins.WithGrants(ctx, r.principal())
 	return grantedAccess(who, path, id, owner), err
 }
 
@@ -57,16 +58,16 @@ func (r rights) hideParent(ctx context.Context, v *atollv1.Volume) error {
 	if err != nil {
 		return err
 	}
-	clone, err := r.b.cat.Medium(ctx, id)
+	clone, err := r.gate.cat.Medium(ctx, id)
 	if err != nil || clone.Parent == nil { // It was removed or flattened meanwhile.
 		v.Parent = ""
-		return unlessMissing(err)
+		return naming.UnlessMissing(err)
 	}
-	parent, err := r.b.cat.Medium(ctx, clone.Parent.Medium)
-	if unlessMissing(err) != nil {
+	parent, err := r.gate.cat.Medium(ctx, clone.Parent.Medium)
+	if naming.UnlessMissing(err) != nil {
 		return err
 	}
-	who, err := r.b.logins.WithGrants(ctx, r.principal())
+	who, err := r.gate.logins.WithGrants(ctx, r.principal())
 	if !who.Can(auth.Read, auth.MediumObject(parent)) && !who.Keeps(parent.Name) {
 		v.Parent = fmt.Sprintf("%v@%d", clone.Parent.Medium, clone.Parent.Version)
 	}
@@ -80,7 +81,7 @@ func (r rights) markEntry(ctx context.Context, e *atollv1.Entry) (err error) {
 
 // filterVolumes keeps the media that the user may read, and marks those that are granted.
 func (r rights) filterVolumes(ctx context.Context, list *[]*atollv1.Volume) error {
-	who, err := r.b.logins.WithGrants(ctx, r.principal())
+	who, err := r.gate.logins.WithGrants(ctx, r.principal())
 	*list = slices.DeleteFunc(*list, func(v *atollv1.Volume) bool {
 		if who.May(auth.Read, v.Owner) {
 			return false
@@ -106,11 +107,11 @@ func (r rights) filterEntries(ctx context.Context, list *atollv1.ListDirectoryRe
 
 // directoriesAboveGrants returns the user with its grants, and the directories that lead to their targets.
 func (r rights) directoriesAboveGrants(ctx context.Context) (auth.Principal, map[string]bool, error) {
-	who, err := r.b.logins.WithGrants(ctx, r.principal())
+	who, err := r.gate.logins.WithGrants(ctx, r.principal())
 	if err != nil {
 		return who, nil, err
 	}
-	grants, err := r.b.describeGrants(ctx, []catalog.User{{Grants: who.Grants}})
+	grants, err := describeGrants(ctx, r.gate.cat, []catalog.User{{Grants: who.Grants}})
 	above := map[string]bool{}
 	for _, g := range grants {
 		for dir := catalog.ParentPath(g.Path); dir != "" && !g.Trashed; dir = catalog.ParentPath(dir) {
@@ -122,9 +123,9 @@ func (r rights) directoriesAboveGrants(ctx context.Context) (auth.Principal, map
 
 // seePath is seeEntry for a path. The call itself reports one that is missing.
 func (r rights) seePath(ctx context.Context, path string) error {
-	e, err := r.b.cat.Entry(ctx, path)
+	e, err := r.gate.cat.Entry(ctx, path)
 	if err != nil || path == "" {
-		return unlessMissing(err)
+		return naming.UnlessMissing(err)
 	}
 	return r.seeEntry(ctx, e)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // These are the values of a grant's access in the API.
@@ -21,21 +22,20 @@ const (
 	accessWrite = "write"
 )
 
-// SetGrant implements api.Names.
-func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+func (svc *namespaceService) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
 	if !slices.Contains([]string{accessNone, accessRead, accessWrite}, r.Access) {
 		return nil, fmt.Errorf("access %.40q: want read, write or none: %w", r.Access, atoll.ErrInvalid)
 	}
-	u, err := b.cat.User(ctx, r.User)
+	u, err := svc.cat.User(ctx, r.User)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, `an administrator creates users with "atoll user add"; with single sign-on, the person signs in once instead`)
 	}
 	if err != nil {
 		return nil, err
 	}
-	change := b.giveGrant
+	change := svc.giveGrant
 	if r.Access == accessNone {
-		change = b.withdrawGrant
+		change = svc.withdrawGrant
 	}
 	out, err := change(ctx, u, r)
 	if err != nil {
@@ -45,8 +45,8 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 	return out, nil
 }
 
-func (b *Backend) giveGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
-	e, err := b.findToGrant(ctx, r.Path)
+func (svc *namespaceService) giveGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+	e, err := svc.findToGrant(ctx, r.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -55,28 +55,28 @@ func (b *Backend) giveGrant(ctx context.Context, u catalog.User, r *atollv1.SetG
 	if err := checkGrantee(u, e.Path, g.Owner); err != nil {
 		return nil, err
 	}
-	return grantMessage(e, r), b.cat.SetGrant(ctx, u, g)
+	return grantMessage(e, r), svc.cat.SetGrant(ctx, u, g)
 }
 
 // withdrawGrant withdraws a user's grants for what has a path, and for the media that went to the trash from there.
-func (b *Backend) withdrawGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
-	targets, err := b.trashedGrants(ctx, grantor(ctx), u, r.Path)
+func (svc *namespaceService) withdrawGrant(ctx context.Context, u catalog.User, r *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+	targets, err := trashedGrants(ctx, svc.cat, grantor(ctx), u, r.Path)
 	if err != nil {
 		return nil, err
 	}
-	e, err := b.findToGrant(ctx, r.Path)
+	e, err := svc.findToGrant(ctx, r.Path)
 	switch {
 	case err == nil:
 		targets = append(targets, grantOn(e))
 	case len(targets) > 0 && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied)):
 		var m catalog.Medium
-		m, err = b.cat.Medium(ctx, targets[0].Medium)
+		m, err = svc.cat.Medium(ctx, targets[0].Medium)
 		e = catalog.Entry{Path: r.Path, Medium: &m}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return grantMessage(e, r), b.cat.WithdrawGrants(ctx, []catalog.User{u}, func(g catalog.Grant) bool { return slices.ContainsFunc(targets, g.SameTarget) })
+	return grantMessage(e, r), svc.cat.WithdrawGrants(ctx, []catalog.User{u}, func(g catalog.Grant) bool { return slices.ContainsFunc(targets, g.SameTarget) })
 }
 
 // grantMessage describes the grant that a request has set for an entry.
@@ -90,13 +90,13 @@ func grantMessage(e catalog.Entry, r *atollv1.SetGrantRequest) *atollv1.Grant {
 
 // findToGrant returns the entry of a path. It checks the owner again, because the path may have
 // passed to another user since the call was authorized.
-func (b *Backend) findToGrant(ctx context.Context, path string) (catalog.Entry, error) {
+func (svc *namespaceService) findToGrant(ctx context.Context, path string) (catalog.Entry, error) {
 	if path == "" {
 		return catalog.Entry{}, fmt.Errorf("a grant needs a medium, or a directory below the top: %w", atoll.ErrInvalid)
 	}
-	e, err := b.cat.Entry(ctx, path)
+	e, err := svc.cat.Entry(ctx, path)
 	if who := grantor(ctx); err == nil && !who.Admin {
-		err = rights{b, who.Name, who.Dir}.ownEntry(e)
+		err = rights{user: who.Name, dir: who.Dir}.ownEntry(e)
 	}
 	return e, err
 }
@@ -113,7 +113,7 @@ func grantOn(e catalog.Entry) catalog.Grant {
 func checkGrantee(u catalog.User, path, owner string) error {
 	var why string
 	switch {
-	case inMiMeiDir(path):
+	case naming.InMiMeiDir(path):
 		why = "MiMei keeps the rights to its own media; use MMSetRight"
 	case u.Name == owner:
 		why = "that is its owner"
@@ -129,17 +129,16 @@ func checkGrantee(u catalog.User, path, owner string) error {
 	return fmt.Errorf("grant %q to user %q: %s: %w", path, u.Name, why, atoll.ErrInvalid)
 }
 
-// ListGrants implements api.Names.
-func (b *Backend) ListGrants(ctx context.Context, r *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
-	e, missing := b.cat.Entry(ctx, r.Path)
+func (svc *namespaceService) ListGrants(ctx context.Context, r *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
+	e, missing := svc.cat.Entry(ctx, r.Path)
 	if missing != nil && !errors.Is(missing, atoll.ErrNotExist) {
 		return nil, missing
 	}
-	users, err := b.cat.Users(ctx)
+	users, err := svc.cat.Users(ctx)
 	if err != nil {
 		return nil, err
 	}
-	grants, err := b.describeGrants(ctx, users)
+	grants, err := describeGrants(ctx, svc.cat, users)
 	if err != nil || r.Path == "" {
 		return &atollv1.ListGrantsResponse{Grants: grants}, err
 	}
@@ -162,12 +161,12 @@ func (b *Backend) ListGrants(ctx context.Context, r *atollv1.ListGrantsRequest) 
 }
 
 // describeGrants returns those grants of some users that are in force or would return from the trash, ordered by path and user.
-func (b *Backend) describeGrants(ctx context.Context, users []catalog.User) (list []*atollv1.Grant, err error) {
+func describeGrants(ctx context.Context, cat *catalog.Catalog, users []catalog.User) (list []*atollv1.Grant, err error) {
 	var all []catalog.Grant
 	for _, u := range users {
 		all = append(all, u.Grants...)
 	}
-	media, err := b.cat.GrantedMedia(ctx, all)
+	media, err := cat.GrantedMedia(ctx, all)
 	if err != nil {
 		return nil, err
 	}
@@ -192,25 +191,25 @@ func (b *Backend) describeGrants(ctx context.Context, users []catalog.User) (lis
 
 // withdrawGrants takes the grants that match from all users. It precedes the change that outdates
 // them, so that a failure between the two leaves none behind.
-func (b *Backend) withdrawGrants(ctx context.Context, match func(catalog.Grant) bool) error {
-	users, err := b.cat.Users(ctx)
+func withdrawGrants(ctx context.Context, cat *catalog.Catalog, match func(catalog.Grant) bool) error {
+	users, err := cat.Users(ctx)
 	if err != nil {
 		return err
 	}
-	return b.cat.WithdrawGrants(ctx, users, match)
+	return cat.WithdrawGrants(ctx, users, match)
 }
 
 // withdrawIfEmpty withdraws the grants for a directory that is about to be removed. They would
 // cover the next one of its name.
-func (b *Backend) withdrawIfEmpty(ctx context.Context, path string) error {
-	entries, _, err := b.cat.List(ctx, path, "", 1)
+func (svc *namespaceService) withdrawIfEmpty(ctx context.Context, path string) error {
+	entries, _, err := svc.cat.List(ctx, path, "", 1)
 	if err != nil {
-		return unlessMissing(err)
+		return naming.UnlessMissing(err)
 	}
 	if len(entries) > 0 && path != "" {
 		return fmt.Errorf("remove directory %q: it is not empty: %w", path, atoll.ErrBusy)
 	}
-	return b.withdrawGrants(ctx, catalog.Grant{Directory: path}.SameTarget)
+	return withdrawGrants(ctx, svc.cat, catalog.Grant{Directory: path}.SameTarget)
 }
 
 // grantEvent is the event of a call that has set a grant.
@@ -220,9 +219,9 @@ func grantEvent(g *atollv1.Grant) catalog.Event {
 		kind = catalog.MediumKind(g.GetKind())
 	}
 	if g.GetAccess() == accessNone {
-		return callEvent(g.GetPath(), kind, "withdraw the grant of user %s", g.GetUser())
+		return catalog.CallEvent(g.GetPath(), kind, "withdraw the grant of user %s", g.GetUser())
 	}
-	return callEvent(g.GetPath(), kind, "grant %s access to user %s", g.GetAccess(), g.GetUser())
+	return catalog.CallEvent(g.GetPath(), kind, "grant %s access to user %s", g.GetAccess(), g.GetUser())
 }
 
 func (r rights) setGrant(ctx context.Context, q *atollv1.SetGrantRequest) error {
@@ -235,4 +234,33 @@ func (r rights) setGrant(ctx context.Context, q *atollv1.SetGrantRequest) error 
 
 func (r rights) listGrants(ctx context.Context, q *atollv1.ListGrantsRequest) error {
 	return r.seePath(ctx, q.Path)
+}
+
+// A medium in the trash keeps its grants, which return with it. Its owner sees and withdraws them under its last path.
+
+// trashedGrants returns those of a user's grants that are for media in the trash which had a path and which who may manage.
+func trashedGrants(ctx context.Context, cat *catalog.Catalog, who auth.Principal, u catalog.User, path string) ([]catalog.Grant, error) {
+	media, err := cat.GrantedMedia(ctx, u.Grants)
+	return slices.DeleteFunc(slices.Clone(u.Grants), func(g catalog.Grant) bool {
+		m := media[g.Medium]
+		return m.State != catalog.MediumTrashed || m.Name != path || !who.May(auth.Manage, m.Owner)
+	}), err
+}
+
+// grantor returns the caller. Calls within the process have none, and count as root's.
+func grantor(ctx context.Context) auth.Principal {
+	if who := auth.Caller(ctx); !who.Anonymous() {
+		return who
+	}
+	return auth.Principal{Name: catalog.Root, Admin: true}
+}
+
+// hasTrashedGrant reports whether the caller has given a user a grant for a medium that went to the trash from a path.
+func (r rights) hasTrashedGrant(ctx context.Context, user, path string) bool {
+	u, err := r.gate.cat.User(ctx, user)
+	if err != nil {
+		return false
+	}
+	grants, err := trashedGrants(ctx, r.gate.cat, r.principal(), u, path)
+	return err == nil && len(grants) > 0
 }

@@ -21,15 +21,7 @@ import (
 // historyPeers is how many other servers are asked to fill a gap in the history.
 const historyPeers = 3
 
-// StartHistory records the cluster's history, in a file at path, until stop is called. Call it
-// when the gateways have started, and before the API serves. A step of 0 is the default.
-func (b *Backend) StartHistory(path string, step time.Duration) (stop func() error) {
-	b.history = history.Start(history.Options{Cluster: recordedCluster{b}, Path: path, Step: step, Log: b.log})
-	return b.history.Close
-}
-
-// GetHistory implements api.Insight.
-func (b *Backend) GetHistory(ctx context.Context, r *atollv1.GetHistoryRequest) (*atollv1.GetHistoryResponse, error) {
+func (svc *insightService) GetHistory(ctx context.Context, r *atollv1.GetHistoryRequest) (*atollv1.GetHistoryResponse, error) {
 	span := time.Hour
 	if r.Range != nil {
 		span = r.Range.AsDuration()
@@ -38,7 +30,7 @@ func (b *Backend) GetHistory(ctx context.Context, r *atollv1.GetHistoryRequest) 
 		return nil, fmt.Errorf("history of %v: want more than 0 and at most 24h: %w", span, atoll.ErrInvalid)
 	}
 	now := time.Now()
-	points, step := b.history.Points(ctx, now, span)
+	points, step := svc.history.Points(ctx, now, span)
 	out := &atollv1.GetHistoryResponse{From: timestamppb.New(now.Add(-span)), To: timestamppb.New(now), Step: durationpb.New(step)}
 	for _, p := range points {
 		out.Points = append(out.Points, &atollv1.HistoryPoint{
@@ -58,35 +50,34 @@ func operationsMessage(o catalog.Operations) *atollv1.HistoryOperations {
 	return &atollv1.HistoryOperations{Count: o.Count, Seconds: o.Took.Seconds()}
 }
 
-// GetHistorySamples implements api.Insight.
-func (b *Backend) GetHistorySamples(_ context.Context, r *atollv1.GetHistorySamplesRequest) (*atollv1.GetHistorySamplesResponse, error) {
-	return &atollv1.GetHistorySamplesResponse{Samples: b.history.Samples(r.From.AsTime())}, nil
+func (svc *insightService) GetHistorySamples(_ context.Context, r *atollv1.GetHistorySamplesRequest) (*atollv1.GetHistorySamplesResponse, error) {
+	return &atollv1.GetHistorySamplesResponse{Samples: svc.history.Samples(r.From.AsTime())}, nil
 }
 
 // recordedCluster implements history.Cluster.
-type recordedCluster struct{ b *Backend }
+type recordedCluster struct{ svc *insightService }
 
 func (c recordedCluster) State() (*catalog.State, bool) {
-	return c.b.cat.State(), c.b.session().Valid()
+	return c.svc.cat.State(), c.svc.session().Valid()
 }
 
 func (c recordedCluster) Publish(ctx context.Context) (err error) {
-	a := c.b.opts.Stats.Activity()
-	if a.Commands, err = c.b.opts.Redis.Commands(ctx); err != nil || a == c.b.session().Process().Activity {
+	a := c.svc.stats.Activity()
+	if a.Commands, err = c.svc.redis.Commands(ctx); err != nil || a == c.svc.session().Process().Activity {
 		return err
 	}
-	return c.b.session().SetActivity(ctx, a)
+	return c.svc.session().SetActivity(ctx, a)
 }
 
 // Fetch asks the servers that have run longest, those of this release first.
 func (c recordedCluster) Fetch(ctx context.Context, from time.Time) (answers [][]byte) {
-	asked := slices.SortedFunc(maps.Values(c.b.cat.State().Processes), func(p, q catalog.Process) int { return p.Started.Compare(q.Started) })
-	asked = slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.ID == c.b.session().ID() })
-	same := slices.DeleteFunc(slices.Clone(asked), func(p catalog.Process) bool { return p.Version != c.b.opts.Version })
-	asked = append(same, slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.Version == c.b.opts.Version })...)
+	asked := slices.SortedFunc(maps.Values(c.svc.cat.State().Processes), func(p, q catalog.Process) int { return p.Started.Compare(q.Started) })
+	asked = slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.ID == c.svc.session().ID() })
+	same := slices.DeleteFunc(slices.Clone(asked), func(p catalog.Process) bool { return p.Version != c.svc.version })
+	asked = append(same, slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.Version == c.svc.version })...)
 	asked = asked[:min(len(asked), historyPeers)]
 	var mu sync.Mutex
-	err := c.b.router.Others(ctx, func(p catalog.Process, client *api.Client) error {
+	err := c.svc.router.Others(ctx, func(p catalog.Process, client *api.Client) error {
 		if !slices.ContainsFunc(asked, func(q catalog.Process) bool { return q.ID == p.ID }) {
 			return nil
 		}
@@ -100,7 +91,7 @@ func (c recordedCluster) Fetch(ctx context.Context, from time.Time) (answers [][
 		return nil
 	})
 	if err != nil {
-		c.b.log.Debug("history of some servers not known", "err", err)
+		c.svc.log.Debug("history of some servers not known", "err", err)
 	}
 	return answers
 }

@@ -29,13 +29,12 @@ const (
 	maxShownKey      = 16 << 10
 )
 
-// ListKeys implements api.Insight.
-func (b *Backend) ListKeys(ctx context.Context, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-	return browseDatabase(ctx, b, r.Name, r, listKeys)
+func (svc *insightService) ListKeys(ctx context.Context, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
+	return browseDatabase(ctx, svc, r.Name, r, listKeys)
 }
 
-func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	rec, err := b.findMediumOrVersion(ctx, name, nil)
+func (f *finder) findDatabase(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	rec, err := f.findMediumOrVersion(ctx, name, nil)
 	if err != nil {
 		return rec, err
 	}
@@ -43,21 +42,21 @@ func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog
 }
 
 // browseDatabase runs read at a database's primary, or here for a copy in a remote.
-func browseDatabase[Q, R any](ctx context.Context, b *Backend, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (*R, error) {
+func browseDatabase[Q, R any](ctx context.Context, svc *insightService, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (*R, error) {
 	if atoll.IsCopyName(name) {
-		local, _, err := b.router.Open(ctx, route.Request{Credential: auth.Known(auth.Caller(ctx)), Action: auth.Read, Kind: catalog.KindDB, Name: name})
+		local, _, err := svc.router.Open(ctx, route.Request{Credential: auth.Known(auth.Caller(ctx)), Action: auth.Read, Kind: catalog.KindDB, Name: name})
 		if err != nil {
 			return nil, err
 		}
 		return readAndLeave(ctx, &local.EngineHandle, q, read)
 	}
-	return atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *Q) (*R, error) {
-		return readDatabase(ctx, b, rec, name, q, read)
+	return route.AtPrimary(ctx, svc.calls, q, func(rec catalog.Medium) (*R, error) {
+		return readDatabase(ctx, svc, rec, name, q, read)
 	})
 }
 
 // readDatabase runs read on the state that name, NAME or NAME@VERSION, means.
-func readDatabase[Q, R any](ctx context.Context, b *Backend, rec catalog.Medium, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (out *R, err error) {
+func readDatabase[Q, R any](ctx context.Context, svc *insightService, rec catalog.Medium, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (out *R, err error) {
 	_, spec, err := naming.SplitSpec(name)
 	if err != nil {
 		return nil, err
@@ -66,7 +65,7 @@ func readDatabase[Q, R any](ctx context.Context, b *Backend, rec catalog.Medium,
 	if !spec.IsZero() {
 		_, version, _ = naming.SplitName(name)
 	}
-	opened, err := b.volumes.OpenEngine(ctx, rec, version)
+	opened, err := svc.media.OpenEngine(ctx, rec, version)
 	if err == nil {
 		err = opened.LeaveIfLocked()
 	}

@@ -19,9 +19,8 @@ const (
 	maxShownFields  = 100 // This limit applies to each entry of a stream.
 )
 
-// GetKey implements api.Insight.
-func (b *Backend) GetKey(ctx context.Context, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-	return browseDatabase(ctx, b, r.Name, r, getKey)
+func (svc *insightService) GetKey(ctx context.Context, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
+	return browseDatabase(ctx, svc, r.Name, r, getKey)
 }
 
 // valuePage collects a page of a key's value.

@@ -30,7 +30,7 @@ func lockTable(t *testing.T) map[string]string {
 
 func TestEveryCallIsReviewedForLocks(t *testing.T) {
 	table, words := lockTable(t), map[lockEffect]string{harmless: "harmless", refused: "refused", atServer: "server only"}
-	for _, row := range allRPCs() {
+	for _, row := range rowsOnly() {
 		if name := path.Base(row.procedure); row.locks == unreviewed || table[name] != words[row.locks] {
 			t.Errorf("%s is %q in rpcs.go, and %q in docs/reference/locks.md", name, words[row.locks], table[name])
 		}

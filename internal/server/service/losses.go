@@ -15,13 +15,12 @@ import (
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
-// ListLosses implements api.Backend.
-func (b *Backend) ListLosses(ctx context.Context, r *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
-	st, id := b.cat.State(), atoll.NodeID(r.Node)
+func (svc *clusterService) ListLosses(ctx context.Context, r *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
+	st, id := svc.cat.State(), atoll.NodeID(r.Node)
 	if err := checkDownOrDrained(st, id); err != nil {
 		return nil, err
 	}
-	losses, err := maintenance.FindLosses(ctx, b.cat, b.volumes.MediumOptions().Nodes, st, id)
+	losses, err := maintenance.FindLosses(ctx, svc.cat, svc.media.MediumOptions().Nodes, st, id)
 	if err != nil {
 		return nil, fmt.Errorf("find the media on node %v: %w", id, err)
 	}
@@ -48,12 +47,12 @@ func checkDownOrDrained(st *catalog.State, id atoll.NodeID) error {
 }
 
 // checkRemoval returns why a node cannot be removed. With lost, the operator accepts that media lose data.
-func (b *Backend) checkRemoval(ctx context.Context, id atoll.NodeID, lost bool) error {
-	st := b.cat.State()
+func (svc *clusterService) checkRemoval(ctx context.Context, id atoll.NodeID, lost bool) error {
+	st := svc.cat.State()
 	if lost || st.Nodes[id].State == catalog.NodeRemoved {
 		return checkDownOrDrained(st, id)
 	}
-	r, err := b.ListLosses(ctx, &atollv1.ListLossesRequest{Node: uint32(id)})
+	r, err := svc.ListLosses(ctx, &atollv1.ListLossesRequest{Node: uint32(id)})
 	if err != nil {
 		return err
 	}
@@ -63,8 +62,8 @@ func (b *Backend) checkRemoval(ctx context.Context, id atoll.NodeID, lost bool) 
 		return api.WithHint(fmt.Errorf("remove node %v: data would be lost: %w", id, atoll.ErrUnavailable),
 			fmt.Sprintf(`if it cannot come back, "atoll node remove %d --lost" shows what and asks`, id))
 	}
-	if b.cat.State().Nodes[id].Rev != st.Nodes[id].Rev { // The node may have come back and taken data.
-		return b.checkRemoval(ctx, id, lost)
+	if svc.cat.State().Nodes[id].Rev != st.Nodes[id].Rev { // The node may have come back and taken data.
+		return svc.checkRemoval(ctx, id, lost)
 	}
 	return nil
 }

@@ -19,55 +19,53 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/route"
 	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
-// GetMediumHealth implements api.Insight.
-func (b *Backend) GetMediumHealth(ctx context.Context, r *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	return atPrimary(ctx, b, r, b.mediumHealthHere)
-}
-
 const fixNodes = `start the servers of the missing nodes ("atoll node ls")`
 
-// mediumHealthHere is GetMediumHealth at the primary. That a medium has failed is an answer;
+// GetMediumHealth runs at the primary. That a medium has failed is an answer;
 // that it is slow to open, or busy, is an error.
-func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
-	defer cancel()
-	out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
-	o, err := b.volumes.Visit(ctx, rec)
-	if err == nil {
-		defer o.Release()
-		err = cmp.Or(o.Medium().Err(), o.Slot().Err())
-	}
-	st := b.cat.State()
-	problems := controller.DefectsOf(st, rec.ID)
-	switch failure, failed := failureOf(err); {
-	case err == nil:
-		placed, err := o.Medium().Placement(ctx)
-		if err != nil {
+func (svc *insightService) GetMediumHealth(ctx context.Context, r *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.GetMediumHealthResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+		defer cancel()
+		out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
+		o, err := svc.media.Visit(ctx, rec)
+		if err == nil {
+			defer o.Release()
+			err = cmp.Or(o.Medium().Err(), o.Slot().Err())
+		}
+		st := svc.cat.State()
+		problems := controller.DefectsOf(st, rec.ID)
+		switch failure, failed := failureOf(err); {
+		case err == nil:
+			placed, err := o.Medium().Placement(ctx)
+			if err != nil {
+				return nil, err
+			}
+			_, out.Server = servedBy(svc.cat, catalog.Head{Process: svc.session().ID()})
+			problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { // The placement has newer information on these problems.
+				return p.Code == string(catalog.DefectIncomplete) || p.Code == string(catalog.DefectInDoubt)
+			})
+			problems = append(problems, describeReplicas(out, st, rec.Policy, placed)...)
+		case failed:
+			problems = append(problems, failure)
+		case controller.Summarize(problems).Grade != controller.Critical:
 			return nil, err
 		}
-		_, out.Server = b.servedBy(catalog.Head{Process: b.session().ID()})
-		problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { // The placement has newer information on these problems.
-			return p.Code == string(catalog.DefectIncomplete) || p.Code == string(catalog.DefectInDoubt)
-		})
-		problems = append(problems, describeReplicas(out, st, rec.Policy, placed)...)
-	case failed:
-		problems = append(problems, failure)
-	case controller.Summarize(problems).Grade != controller.Critical:
-		return nil, err
-	}
-	if _, lost := controller.LossOf(st, rec.ID); lost { // These would advise starting nodes that were removed.
-		problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { return p.Code == "data-unreadable" || p.Code == "medium-failed" })
-	}
-	if have, want := st.WritableReplicas(), settings.MinReplicas(st, &rec); have < want {
-		problems = append(problems, mediaset.WaitingProblem(rec, have, want))
-	}
-	summary := controller.Summarize(problems)
-	out.Health, out.Problems = string(summary.Grade), health.ProblemMessages(summary.Problems)
-	return out, nil
+		if _, lost := controller.LossOf(st, rec.ID); lost { // These would advise starting nodes that were removed.
+			problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { return p.Code == "data-unreadable" || p.Code == "medium-failed" })
+		}
+		if have, want := st.WritableReplicas(), settings.MinReplicas(st, &rec); have < want {
+			problems = append(problems, mediaset.WaitingProblem(rec, have, want))
+		}
+		summary := controller.Summarize(problems)
+		out.Health, out.Problems = string(summary.Grade), health.ProblemMessages(summary.Problems)
+		return out, nil
+	})
 }
 
 // failureOf returns the problem that an error of a medium shows, if it shows one.

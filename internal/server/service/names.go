@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"log/slog"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,9 +18,24 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
+
+// namespaceService serves NamespaceService.
+type namespaceService struct {
+	cat       *catalog.Catalog
+	media     *mediaset.Set
+	router    *route.Router
+	records   *manage.Records
+	remover   *manage.Remover
+	describer *describer
+	calls     route.Forwarder
+	note      func(context.Context, catalog.Event)
+	log       *slog.Logger
+}
 
 // dirID is how the API names a directory by its number.
 func dirID(number uint64) string { return "dir:" + strconv.FormatUint(number, 10) }
@@ -56,10 +71,10 @@ func entryMessage(g localState, e catalog.Entry, parent uint64) *atollv1.Entry {
 }
 
 // describeEntry is entryMessage with the directory looked up.
-func (b *Backend) describeEntry(ctx context.Context, e catalog.Entry) (*atollv1.Entry, error) {
+func (ds *describer) describeEntry(ctx context.Context, e catalog.Entry) (*atollv1.Entry, error) {
 	var above uint64
 	if p := catalog.ParentPath(e.Path); p != "" {
-		d, err := b.cat.Entry(ctx, p)
+		d, err := ds.cat.Entry(ctx, p)
 		if err != nil {
 			return nil, err
 		}
@@ -67,26 +82,24 @@ func (b *Backend) describeEntry(ctx context.Context, e catalog.Entry) (*atollv1.
 			above = d.Dir.Number
 		}
 	}
-	return entryMessage(b.localState(), e, above), nil
+	return entryMessage(ds.localState(), e, above), nil
 }
 
-// MakeDirectory implements api.Names.
-func (b *Backend) MakeDirectory(ctx context.Context, r *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
-	d, err := b.cat.MakeDirectory(ctx, r.Path, r.Owner, r.Parents)
+func (svc *namespaceService) MakeDirectory(ctx context.Context, r *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
+	d, err := svc.cat.MakeDirectory(ctx, r.Path, r.Owner, r.Parents)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, "create the parent directories too")
 	}
 	if err != nil {
 		return nil, err
 	}
-	return b.describeEntry(ctx, catalog.Entry{Path: d.Path, Dir: &d})
+	return svc.describer.describeEntry(ctx, catalog.Entry{Path: d.Path, Dir: &d})
 }
 
-// RemoveDirectory implements api.Names.
-func (b *Backend) RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
-	err := b.withdrawIfEmpty(ctx, r.Path)
+func (svc *namespaceService) RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
+	err := svc.withdrawIfEmpty(ctx, r.Path)
 	if err == nil {
-		err = b.cat.RemoveDirectory(ctx, r.Path)
+		err = svc.cat.RemoveDirectory(ctx, r.Path)
 	}
 	if errors.Is(err, atoll.ErrBusy) {
 		err = api.WithHint(err, "remove or move its contents first")
@@ -94,40 +107,38 @@ func (b *Backend) RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirector
 	return &atollv1.RemoveDirectoryResponse{}, err
 }
 
-// ListDirectory implements api.Names.
-func (b *Backend) ListDirectory(ctx context.Context, r *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
-	dir, err := b.cat.Entry(ctx, r.Path)
+func (svc *namespaceService) ListDirectory(ctx context.Context, r *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
+	dir, err := svc.cat.Entry(ctx, r.Path)
 	if err != nil {
 		return nil, err
 	}
 	if dir.Dir == nil {
 		return nil, fmt.Errorf("list directory %q: it is a %s: %w", r.Path, dir.Medium.Kind, atoll.ErrInvalid)
 	}
-	list, next, err := b.cat.List(ctx, r.Path, r.After, int(r.Limit))
+	list, next, err := svc.cat.List(ctx, r.Path, r.After, int(r.Limit))
 	if err != nil {
 		return nil, err
 	}
-	out, g := &atollv1.ListDirectoryResponse{Next: next}, b.localState()
+	out, g := &atollv1.ListDirectoryResponse{Next: next}, svc.describer.localState()
 	for _, e := range list {
 		out.Entries = append(out.Entries, entryMessage(g, e, dir.Dir.Number))
 	}
 	if r.Usage {
-		return out, b.addEntryUsage(ctx, g, r, list, out.Entries)
+		return out, svc.describer.addEntryUsage(ctx, g, r, list, out.Entries)
 	}
 	return out, nil
 }
 
-// GetEntry implements api.Names.
-func (b *Backend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
-	e, err := b.findEntry(ctx, r)
+func (svc *namespaceService) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
+	e, err := findEntry(ctx, svc.cat, r)
 	if err != nil {
 		return nil, err
 	}
-	out, err := b.describeEntry(ctx, e)
+	out, err := svc.describer.describeEntry(ctx, e)
 	if err != nil || e.Medium == nil || out.InUse {
 		return out, err
 	}
-	if c, err := b.router.Owner(ctx, e.Medium.ID); err == nil && c != nil {
+	if c, err := svc.router.Owner(ctx, e.Medium.ID); err == nil && c != nil {
 		if far, err := c.Names.GetEntry(api.Forwarding(ctx), r); err == nil {
 			out.InUse = far.InUse
 		}
@@ -136,77 +147,79 @@ func (b *Backend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*at
 }
 
 // findEntry finds what a request names by path or id.
-func (b *Backend) findEntry(ctx context.Context, r *atollv1.GetEntryRequest) (catalog.Entry, error) {
+func findEntry(ctx context.Context, cat *catalog.Catalog, r *atollv1.GetEntryRequest) (catalog.Entry, error) {
 	if r.Id == "" {
-		return b.cat.Entry(ctx, r.Path)
+		return cat.Entry(ctx, r.Path)
 	}
 	if text, ok := strings.CutPrefix(r.Id, "dir:"); ok {
 		n, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
 			return catalog.Entry{}, fmt.Errorf("directory id %q: %w", r.Id, atoll.ErrInvalid)
 		}
-		return b.cat.DirectoryByNumber(ctx, n)
+		return cat.DirectoryByNumber(ctx, n)
 	}
 	id, err := atoll.ParseMediumID(r.Id)
 	if err != nil {
 		return catalog.Entry{}, err
 	}
-	m, err := b.cat.Medium(ctx, id)
+	m, err := cat.Medium(ctx, id)
 	if err == nil && m.State != catalog.MediumLive {
 		err = fmt.Errorf("medium %v is %s: %w", id, m.State, atoll.ErrNotExist)
 	}
 	return catalog.Entry{Path: m.Name, Medium: &m}, err
 }
 
-// renameHere is Rename at the primary. The medium, and the one that it replaces, are in
+// Rename runs at the primary. The medium, and the one that it replaces, are in
 // nobody's use.
-func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1.RenameRequest) (*atollv1.Entry, error) {
-	resume := sync.OnceFunc(b.volumes.DelayOpening(rec.ID))
-	defer resume()
-	if err := b.unused(ctx, rec); err != nil {
-		return nil, err
-	}
-	o, resumeTarget := catalog.RenameOptions{NoParents: r.NoParents}, func() {}
-	if r.Replace {
-		if target, err := b.cat.MediumByName(ctx, r.To); err == nil { // freeTarget reports errors.
-			if err := b.recallObjectLock(ctx, target); err != nil {
-				return nil, err
-			}
-			resumeTarget = sync.OnceFunc(b.volumes.DelayOpening(target.ID))
-			defer resumeTarget()
-		}
-		if err := b.freeTarget(ctx, r.To); err != nil {
+func (svc *namespaceService) Rename(ctx context.Context, r *atollv1.RenameRequest) (*atollv1.Entry, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Entry, error) {
+		resume := sync.OnceFunc(svc.media.DelayOpening(rec.ID))
+		defer resume()
+		if err := svc.remover.CloseUnused(ctx, rec); err != nil {
 			return nil, err
 		}
-		note := b.trashNote("rename", time.Time{})
-		if target, err := b.cat.MediumByName(ctx, r.To); err == nil {
-			if err := b.noteProtection(ctx, target, &note); err != nil {
+		o, resumeTarget := catalog.RenameOptions{NoParents: r.NoParents}, func() {}
+		if r.Replace {
+			if target, err := svc.cat.MediumByName(ctx, r.To); err == nil { // freeTarget reports errors.
+				if err := svc.remover.RecallObjectLock(ctx, target); err != nil {
+					return nil, err
+				}
+				resumeTarget = sync.OnceFunc(svc.media.DelayOpening(target.ID))
+				defer resumeTarget()
+			}
+			if err := svc.freeTarget(ctx, r.To); err != nil {
 				return nil, err
 			}
+			note := svc.remover.TrashNote("rename", time.Time{})
+			if target, err := svc.cat.MediumByName(ctx, r.To); err == nil {
+				if err := svc.remover.NoteProtection(ctx, target, &note); err != nil {
+					return nil, err
+				}
+			}
+			o.Replace = &note
 		}
-		o.Replace = &note
-	}
-	moved, old, err := b.renameCurrent(ctx, rec, r.To, o)
-	if err != nil {
-		return nil, naming.Named(naming.Taken("rename "+r.From+" to", r.To, err), rec)
-	}
-	if old != nil {
-		b.noteReplaced(ctx, *old)
-		b.log.Info("medium replaced, old one in the trash", "medium", old.ID, "name", old.Name, "expires", old.Trash.Expires)
-	}
-	resume()
-	resumeTarget()
-	b.logRename(ctx, moved)
-	if settings.IsBucket(moved) { // Its keys work under the new name from then on.
-		outlastS3Caches(ctx)
-	}
-	return b.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
+		moved, old, err := svc.renameCurrent(ctx, rec, r.To, o)
+		if err != nil {
+			return nil, naming.Named(naming.Taken("rename "+r.From+" to", r.To, err), rec)
+		}
+		if old != nil {
+			svc.noteReplaced(ctx, *old)
+			svc.log.Info("medium replaced, old one in the trash", "medium", old.ID, "name", old.Name, "expires", old.Trash.Expires)
+		}
+		resume()
+		resumeTarget()
+		svc.records.LogRename(ctx, moved)
+		if settings.IsBucket(moved) { // Its keys work under the new name from then on.
+			outlastS3Caches(ctx)
+		}
+		return svc.describer.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
+	})
 }
 
 // renameCurrent renames a medium that still has the name in rec, whatever else has changed in its record.
-func (b *Backend) renameCurrent(ctx context.Context, rec catalog.Medium, to string, o catalog.RenameOptions) (catalog.Medium, *catalog.Medium, error) {
+func (svc *namespaceService) renameCurrent(ctx context.Context, rec catalog.Medium, to string, o catalog.RenameOptions) (catalog.Medium, *catalog.Medium, error) {
 	for try := 1; ; try++ {
-		now, err := b.cat.Medium(ctx, rec.ID)
+		now, err := svc.cat.Medium(ctx, rec.ID)
 		if err == nil && (now.State != catalog.MediumLive || now.Name != rec.Name) {
 			err = fmt.Errorf("%q was renamed or removed meanwhile: %w", rec.Name, atoll.ErrConflict)
 		}
@@ -214,13 +227,13 @@ func (b *Backend) renameCurrent(ctx context.Context, rec catalog.Medium, to stri
 			err = export.RequireDetached(now)
 		}
 		if err == nil {
-			now, err = b.prepareName(ctx, now, to)
+			now, err = svc.records.PrepareName(ctx, now, to)
 		}
 		if err != nil {
 			return rec, nil, err
 		}
-		moved, old, err := b.cat.RenameMedium(ctx, now, to, o)
-		if !errors.Is(err, atoll.ErrConflict) || try == maxTries {
+		moved, old, err := svc.cat.RenameMedium(ctx, now, to, o)
+		if !errors.Is(err, atoll.ErrConflict) || try == manage.MaxTries {
 			return moved, old, err
 		}
 	}
@@ -228,49 +241,48 @@ func (b *Backend) renameCurrent(ctx context.Context, rec catalog.Medium, to stri
 
 // freeTarget sees to it that nobody has the medium open that a rename replaces.
 // One of another server goes to the trash there.
-func (b *Backend) freeTarget(ctx context.Context, name string) error {
-	rec, err := naming.Find(ctx, b.cat, name)
+func (svc *namespaceService) freeTarget(ctx context.Context, name string) error {
+	rec, err := naming.Find(ctx, svc.cat, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if err := b.refuseInMirror(rec); err != nil {
+	if err := manage.RefuseInMirror(svc.cat, rec); err != nil {
 		return err
 	}
-	if c, err := b.router.OwnerOf(ctx, rec.ID); err != nil {
+	if c, err := svc.router.OwnerOf(ctx, rec.ID); err != nil {
 		return err
 	} else if c != nil {
 		_, err := c.Trash.MoveToTrash(api.Forwarding(ctx), &atollv1.MoveToTrashRequest{Name: name})
 		if err == nil {
-			b.noteReplaced(ctx, rec)
+			svc.noteReplaced(ctx, rec)
 		}
 		return err
 	}
-	return b.unused(ctx, rec)
+	return svc.remover.CloseUnused(ctx, rec)
 }
 
-// ChangeOwner implements api.Names.
-func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
+func (svc *namespaceService) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
 	if err := catalog.CheckUserName(r.Owner); err != nil {
 		return nil, err
 	}
-	e, err := b.cat.Entry(ctx, r.Path)
+	e, err := svc.cat.Entry(ctx, r.Path)
 	if err == nil && grantOn(e).Owner != r.Owner {
-		err = b.withdrawGrants(ctx, grantOn(e).SameTarget)
+		err = withdrawGrants(ctx, svc.cat, grantOn(e).SameTarget)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if e.Dir != nil {
-		d, err := b.cat.SetDirectoryOwner(ctx, r.Path, r.Owner)
+		d, err := svc.cat.SetDirectoryOwner(ctx, r.Path, r.Owner)
 		if err != nil {
 			return nil, err
 		}
-		return b.describeEntry(ctx, catalog.Entry{Path: r.Path, Dir: &d})
+		return svc.describer.describeEntry(ctx, catalog.Entry{Path: r.Path, Dir: &d})
 	}
-	m, err := b.update(ctx, e.Medium.ID, func(m *catalog.Medium) error {
+	m, err := svc.records.Update(ctx, e.Medium.ID, func(m *catalog.Medium) error {
 		m.Owner = r.Owner
 		return nil
 	})
@@ -280,21 +292,20 @@ func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest
 	if settings.IsBucket(m) {
 		defer outlastS3Caches(ctx)
 	}
-	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
+	return svc.describer.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
 }
 
-// SetProperties implements api.Names.
-func (b *Backend) SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
-	rec, err := naming.Find(ctx, b.cat, r.Path)
+func (svc *namespaceService) SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
+	rec, err := naming.Find(ctx, svc.cat, r.Path)
 	if err != nil {
 		return nil, err
 	}
-	m, err := b.update(ctx, rec.ID, func(m *catalog.Medium) error {
+	m, err := svc.records.Update(ctx, rec.ID, func(m *catalog.Medium) error {
 		if mediaset.Mirrored(*m) {
 			return mediaset.RefuseReceiving(*m)
 		}
 		if r.Properties[settings.KeyspaceProperty] != "" {
-			lookup := func(id atoll.MediumID) (catalog.Medium, error) { return b.cat.Medium(ctx, id) }
+			lookup := func(id atoll.MediumID) (catalog.Medium, error) { return svc.cat.Medium(ctx, id) }
 			if err := settings.RepairKeyspace(m, lookup); err != nil {
 				return err
 			}
@@ -304,35 +315,5 @@ func (b *Backend) SetProperties(ctx context.Context, r *atollv1.SetPropertiesReq
 	if err != nil {
 		return nil, err
 	}
-	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
-}
-
-// update changes a medium's record, again if someone else did in between.
-func (b *Backend) update(ctx context.Context, id atoll.MediumID, change func(*catalog.Medium) error) (catalog.Medium, error) {
-	for range maxTries {
-		m, err := b.cat.Medium(ctx, id)
-		if err == nil && m.State != catalog.MediumLive {
-			err = fmt.Errorf("medium %v is %s: %w", id, m.State, atoll.ErrNotExist)
-		}
-		old := m
-		old.Props = maps.Clone(m.Props)
-		if err == nil {
-			err = change(&m)
-		}
-		if err != nil {
-			return catalog.Medium{}, err
-		}
-		wasPublic := keepPrivate(old, &m)
-		m, err = b.cat.UpdateMedium(ctx, m)
-		if err == nil && wasPublic {
-			b.noteKeptPrivate(ctx, m)
-		}
-		if err == nil && (m.Owner != old.Owner || !maps.Equal(m.Props, old.Props)) {
-			b.logChange(ctx, m)
-		}
-		if !errors.Is(err, atoll.ErrConflict) {
-			return m, err
-		}
-	}
-	return catalog.Medium{}, fmt.Errorf("change medium %v: %w", id, atoll.ErrConflict)
+	return svc.describer.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -19,15 +20,14 @@ import (
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
-// SetNode implements api.Backend.
-func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+func (svc *clusterService) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
 	id, state := atoll.NodeID(r.Id), catalog.NodeState(r.State)
-	st := b.cat.State()
+	st := svc.cat.State()
 	if _, is := st.Nodes[id]; !is {
 		return nil, api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes`)
 	}
 	if r.DiskClass != nil {
-		return b.setNodeClass(ctx, r)
+		return svc.setNodeClass(ctx, r)
 	}
 	var err error
 	switch state {
@@ -37,72 +37,71 @@ func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atol
 			return nil, api.WithHint(err, "the node is unchanged")
 		}
 		if r.Remove {
-			if err := b.inheritLabel(ctx, st.Nodes[id], st.Nodes[atoll.NodeID(r.Heir)]); err != nil {
+			if err := svc.inheritLabel(ctx, st.Nodes[id], st.Nodes[atoll.NodeID(r.Heir)]); err != nil {
 				return nil, err
 			}
 		}
 	case catalog.NodeRemoved:
-		if err = b.checkRemoval(ctx, id, r.Lost); err != nil {
+		if err = svc.checkRemoval(ctx, id, r.Lost); err != nil {
 			return nil, err
 		}
 	default:
 		return nil, fmt.Errorf("state %q: want active, draining or removed: %w", r.State, atoll.ErrInvalid)
 	}
 	if state == catalog.NodeDraining {
-		err = b.cat.DrainNode(ctx, id, atoll.NodeID(r.Heir), r.Remove)
+		err = svc.cat.DrainNode(ctx, id, atoll.NodeID(r.Heir), r.Remove)
 	} else {
-		err = b.cat.SetNodeState(ctx, id, state)
+		err = svc.cat.SetNodeState(ctx, id, state)
 	}
 	if err != nil {
 		return nil, err
 	}
-	b.log.Info("node set", "node", id, "state", state, "heir", r.Heir)
-	return b.node(ctx, id)
+	svc.log.Info("node set", "node", id, "state", state, "heir", r.Heir)
+	return svc.node(ctx, id)
 }
 
-// AddDisk implements api.Backend.
-func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atollv1.Node, error) {
-	if !b.opts.Node {
+func (svc *clusterService) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atollv1.Node, error) {
+	if !svc.isNode {
 		return nil, api.WithHint(fmt.Errorf("this server has no storage nodes: %w", atoll.ErrUnsupported), "start it with the role node")
 	}
-	if err := b.opts.KeySource.CheckOutside(r.Path); err != nil {
+	if err := svc.keySource.CheckOutside(r.Path); err != nil {
 		return nil, err
 	}
 	label := className(r.DiskClass)
-	if err := b.checkLabel(label); err != nil {
+	if err := checkLabel(label); err != nil {
 		return nil, err
 	}
 	state := catalog.NodeActive
-	if r.Standby && controller.LacksNodes(b.cat.State()) {
+	if r.Standby && controller.LacksNodes(svc.cat.State()) {
 		state = catalog.NodeDraining
 	}
-	id, err := b.disks.Add(ctx, r.Path, state)
+	id, err := svc.disks.Add(ctx, r.Path, state)
 	if err == nil && label != "" {
-		err = api.WithHint(b.cat.SetNodeLabel(ctx, id, label), fmt.Sprintf(`the disk was added; run "atoll node set %d --class %s"`, id, label))
+		err = api.WithHint(svc.cat.SetNodeLabel(ctx, id, label), fmt.Sprintf(`the disk was added; run "atoll node set %d --class %s"`, id, label))
 	}
 	if err != nil {
 		return nil, err
 	}
 	// The caller may name the node as a replacement next, which needs its first report.
-	for end := time.Now().Add(disks.ReportTimeout); b.cat.State().Nodes[id].Report.At.IsZero() && time.Now().Before(end); {
+	for end := time.Now().Add(disks.ReportTimeout); svc.cat.State().Nodes[id].Report.At.IsZero() && time.Now().Before(end); {
 		if err := retry.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
-	return b.node(ctx, id)
+	return svc.node(ctx, id)
 }
 
-// node returns one node as Nodes does.
-func (b *Backend) node(ctx context.Context, id atoll.NodeID) (*atollv1.Node, error) {
-	nodes, err := b.Nodes(ctx)
+// node returns one node as ListNodes does.
+func (svc *clusterService) node(ctx context.Context, id atoll.NodeID) (*atollv1.Node, error) {
+	list, err := svc.ListNodes(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(nodes, func(n *atollv1.Node) bool { return n.Id == uint32(id) })
+	i := slices.IndexFunc(list.Nodes, func(n *atollv1.Node) bool { return n.Id == uint32(id) })
 	if i < 0 {
 		return nil, fmt.Errorf("node %d: %w", id, atoll.ErrNotExist)
 	}
-	return nodes[i], nil
+	return list.Nodes[i], nil
 }
 
 // moves fills in what becomes of nodes' copies.
@@ -149,8 +148,8 @@ func countIncoming(n *atollv1.Node, mv catalog.Move) {
 }
 
 // repair tells how far repair is, nil when there is nothing to repair.
-func (b *Backend) repair(st *catalog.State) *atollv1.Repair {
-	r := controller.Repairs(st, time.Now(), b.opts.RepairFrom)
+func (svc *clusterService) repair(st *catalog.State) *atollv1.Repair {
+	r := controller.Repairs(st, time.Now(), svc.repairFrom)
 	if r.Moves == 0 && r.Stuck == 0 {
 		return nil
 	}
@@ -189,4 +188,45 @@ func scrubbed(st *catalog.State) *atollv1.Scrub {
 		out.Oldest = timestamppb.New(oldest)
 	}
 	return out
+}
+
+func (svc *clusterService) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
+	local := map[atoll.NodeID]*disks.Disk{}
+	for _, k := range svc.disks.List() {
+		local[k.Record.ID] = k
+	}
+	var out []*atollv1.Node
+	st := svc.cat.State()
+	if !svc.monitor.HasQuorum() {
+		st = svc.withSilentNodes(st)
+	}
+	for _, n := range st.Nodes {
+		m := &atollv1.Node{
+			Id: uint32(n.ID), State: string(n.State), Up: n.Up && !n.Report.Silent, Condition: disks.Condition(n), Host: n.Host, Rack: n.Rack, Address: n.Addr,
+			Process: n.Process.String(), Disk: n.Disk.String(), TotalBytes: n.Report.Total, FreeBytes: n.Report.Free,
+			Segments: int32(n.Report.Segments), OpenSegments: int32(n.Report.Open), Errors: n.Report.Errors,
+			AppendP99: durationpb.New(n.Report.P99), DiskClass: n.Class(), Directory: n.Path,
+		}
+		if k := local[n.ID]; k != nil {
+			m.Path, m.Directory = k.Path, k.Path
+			if k.Fate != "" {
+				m.Condition, m.Up = k.Fate, k.Node != nil
+			}
+		}
+		out = append(out, m)
+	}
+	moves(st, out)
+	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })
+	return &atollv1.ListNodesResponse{Nodes: out}, nil
+}
+
+func (svc *clusterService) ListReplacementWarnings(_ context.Context, q *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
+	old, known := svc.cat.State().Nodes[atoll.NodeID(q.Id)]
+	if !known {
+		return nil, fmt.Errorf("node %d: %w", q.Id, atoll.ErrNotExist)
+	}
+	if !svc.isNode { // AddDisk refuses.
+		return &atollv1.ListReplacementWarningsResponse{}, nil
+	}
+	return &atollv1.ListReplacementWarningsResponse{Warnings: svc.disks.ReplacementWarnings(old, q.Path)}, nil
 }

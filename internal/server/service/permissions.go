@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
@@ -36,31 +37,30 @@ type probe struct {
 	kind protoreflect.MessageType
 }
 
-// GetPermissions implements api.Insight.
-func (b *Backend) GetPermissions(ctx context.Context, r *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
+func (svc *insightService) GetPermissions(ctx context.Context, r *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
 	if len(r.Calls) > maxProbedCalls || len(r.Names) > maxProbedMedia {
 		return nil, fmt.Errorf("permissions for %d calls and %d media: want at most %d and %d: %w",
 			len(r.Calls), len(r.Names), maxProbedCalls, maxProbedMedia, atoll.ErrTooLarge)
 	}
-	probes, err := b.rpcs.probes(r.Calls)
+	probes, err := svc.rpcs.probes(r.Calls)
 	if err != nil {
 		return nil, err
 	}
 	who, out := api.CallerOf(ctx), &atollv1.GetPermissionsResponse{}
 	if !who.Root {
-		if out.Directory, err = b.logins.Directory(ctx, who.Name); err != nil {
+		if out.Directory, err = svc.logins.Directory(ctx, who.Name); err != nil {
 			return nil, err
 		}
 	}
 	if len(r.Names) == 0 {
-		out.Calls, err = allowedCalls(probes, func(p probe) error { return b.authorizeQuietly(ctx, who, p.kind.New().Interface()) })
+		out.Calls, err = allowedCalls(probes, func(p probe) error { return svc.gate.authorizeQuietly(ctx, who, p.kind.New().Interface()) })
 		return out, err
 	}
 	for _, name := range r.Names {
-		p, err := b.permissionsFor(ctx, who, name, path.Join(out.Directory, "new"), probes)
+		p, err := svc.permissionsFor(ctx, who, name, path.Join(out.Directory, "new"), probes)
 		if err == nil {
 			out.Media = append(out.Media, p)
-		} else if !errors.Is(err, atoll.ErrDenied) && unlessMissing(err) != nil {
+		} else if !errors.Is(err, atoll.ErrDenied) && naming.UnlessMissing(err) != nil {
 			return nil, err
 		}
 	}
@@ -108,18 +108,18 @@ func (p probe) about(name, newName string) proto.Message {
 }
 
 // permissionsFor returns ErrDenied if the caller may not read the medium.
-func (b *Backend) permissionsFor(ctx context.Context, who api.Caller, name, newName string, probes []probe) (*atollv1.Permissions, error) {
-	rec, err := b.cat.MediumByName(ctx, name)
+func (svc *insightService) permissionsFor(ctx context.Context, who api.Caller, name, newName string, probes []probe) (*atollv1.Permissions, error) {
+	rec, err := svc.cat.MediumByName(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	permit := func(act auth.Action) error {
-		return b.logins.Permit(ctx, auth.FromCaller(who), auth.Credential{}, act, naming.KindName(rec.Kind), rec)
+		return svc.logins.Permit(ctx, auth.FromCaller(who), auth.Credential{}, act, naming.KindName(rec.Kind), rec)
 	}
 	if err := permit(auth.Read); err != nil {
 		return nil, err
 	}
-	out := &atollv1.Permissions{Id: rec.ID.String(), Name: rec.Name, HoldsLocks: rec.HoldsLocks(b.cat.Clock().Read()), ObjectLock: rec.HasObjectLock()}
+	out := &atollv1.Permissions{Id: rec.ID.String(), Name: rec.Name, HoldsLocks: rec.HoldsLocks(svc.cat.Clock().Read()), ObjectLock: rec.HasObjectLock()}
 	switch err := permit(auth.Write); {
 	case errors.Is(err, atoll.ErrDenied):
 		out.ReadOnly = "its owner has granted only read access"
@@ -132,10 +132,10 @@ func (b *Backend) permissionsFor(ctx context.Context, who api.Caller, name, newN
 	}
 	out.Calls, err = allowedCalls(probes, func(p probe) error {
 		request := p.about(rec.Name, newName)
-		if b.stateRefuses(rec, request) {
+		if svc.stateRefuses(rec, request) {
 			return atoll.ErrDenied
 		}
-		return b.authorizeQuietly(ctx, who, request)
+		return svc.gate.authorizeQuietly(ctx, who, request)
 	})
 	return out, err
 }
@@ -145,7 +145,7 @@ func allowedCalls(probes []probe, check func(probe) error) (calls []string, err 
 	for _, p := range probes {
 		if err := check(p); err == nil {
 			calls = append(calls, p.call)
-		} else if !errors.Is(err, atoll.ErrDenied) && unlessMissing(err) != nil {
+		} else if !errors.Is(err, atoll.ErrDenied) && naming.UnlessMissing(err) != nil {
 			return nil, err
 		}
 	}
@@ -153,15 +153,15 @@ func allowedCalls(probes []probe, check func(probe) error) (calls []string, err 
 }
 
 // authorizeQuietly is the part of Authorize that needs no further arguments. It records no event.
-func (b *Backend) authorizeQuietly(ctx context.Context, who api.Caller, request any) error {
-	if err := b.checkRow(ctx, who, request); err != nil || onServerMachine(ctx) { // There, guardLocks only leaves an event.
+func (gate *Gate) authorizeQuietly(ctx context.Context, who api.Caller, request any) error {
+	if err := gate.checkRow(ctx, who, request); err != nil || manage.OnServerMachine(ctx) { // There, guardLocks only leaves an event.
 		return err
 	}
-	return b.guardLocks(ctx, who, request)
+	return gate.guardLocks(ctx, who, request)
 }
 
 // stateRefuses reports whether a medium refuses a call from anyone, by the checks that the call itself makes.
-func (b *Backend) stateRefuses(rec catalog.Medium, request any) bool {
+func (svc *insightService) stateRefuses(rec catalog.Medium, request any) bool {
 	switch request.(type) {
 	case *atollv1.CreateVersionRequest, *atollv1.ReleaseVersionRequest, *atollv1.FlattenRequest, *atollv1.ResizeVolumeRequest,
 		*atollv1.AttachVolumeRequest, *atollv1.SetBucketRulesRequest:
@@ -173,7 +173,7 @@ func (b *Backend) stateRefuses(rec catalog.Medium, request any) bool {
 	case *atollv1.SetPropertiesRequest:
 		return mediaset.Mirrored(rec)
 	case *atollv1.MoveToTrashRequest, *atollv1.DeleteVolumeRequest:
-		return b.refuseInMirror(rec) != nil || rec.HasObjectLock()
+		return manage.RefuseInMirror(svc.cat, rec) != nil || rec.HasObjectLock()
 	}
 	return false
 }

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -13,62 +14,20 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
-// redundancy returns the policy that text specifies, or else one with that many replicas. 0 and ""
-// select the default.
-func (b *Backend) redundancy(text string, replicas int) (catalog.Policy, error) {
-	if text != "" && replicas != 0 {
-		return catalog.Policy{}, fmt.Errorf("%d replicas and redundancy %q: want only one of them: %w", replicas, text, atoll.ErrInvalid)
-	}
-	p := catalog.Policy{Replicas: replicas}
-	if text != "" {
-		var err error
-		if p, err = catalog.ParseRedundancy(text); err != nil {
-			return p, err
-		}
-	}
-	origin := catalog.OriginChosen
-	if p.Replicas == 0 {
-		p.Replicas = b.defaultReplicas()
-		if b.opts.Replicas == 0 {
-			origin = catalog.OriginFewNodes
-		}
-	}
-	if !p.IsCoded() {
-		if p.Replicas < catalog.DefaultReplicas {
-			p.Origin = origin
-		}
-		return p, b.checkReplicas(p.Replicas)
-	}
-	if have := b.ActiveNodes(); p.Data+p.Parity > have {
-		return p, api.WithHint(fmt.Errorf("ec=%v needs %d nodes, there are %d: %w", p.Code(), p.Data+p.Parity, have, atoll.ErrInvalid),
-			"use fewer shards or add nodes")
-	}
-	return p, nil
+func (f *finder) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
+	return f.findForSettings(ctx, name, api.AsSettings(r))
 }
 
-// ActiveNodes returns how many nodes may be given data.
-func (b *Backend) ActiveNodes() (n int) {
-	for _, node := range b.cat.State().Nodes {
-		if node.State == catalog.NodeActive {
-			n++
-		}
-	}
-	return n
-}
-
-func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
-	return b.findForSettings(ctx, name, api.AsSettings(r))
-}
-
-func (b *Backend) findForSettings(ctx context.Context, name string, r *atollv1.SetSettingsRequest) (catalog.Medium, error) {
+func (f *finder) findForSettings(ctx context.Context, name string, r *atollv1.SetSettingsRequest) (catalog.Medium, error) {
 	var err error
 	switch {
 	case len(r.ProtoReflect().GetUnknown()) > 0:
 		err = api.WithHint(fmt.Errorf("this server does not know one of the settings: %w", atoll.ErrUnsupported), "upgrade the servers")
 	case r.Redundancy != "":
-		_, err = b.redundancy(r.Redundancy, 0)
+		_, err = f.policies.Redundancy(r.Redundancy, 0)
 	case proto.Equal(r, &atollv1.SetSettingsRequest{Name: r.Name}):
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
@@ -76,7 +35,7 @@ func (b *Backend) findForSettings(ctx context.Context, name string, r *atollv1.S
 	if err = cmp.Or(err, settings.CheckMinReplicas(asked.MinReplicas)); err != nil {
 		return catalog.Medium{}, err
 	}
-	return naming.Find(ctx, b.cat, name)
+	return naming.Find(ctx, f.cat, name)
 }
 
 // withRequest returns s with the fields that a request has, except for the redundancy, which depends on the cluster.
@@ -95,46 +54,86 @@ func withRequest(s settings.Settings, r *atollv1.SetSettingsRequest) settings.Se
 }
 
 // changePolicy applies a request to a record.
-func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetSettingsRequest) (err error) {
+func (svc *volumeService) changePolicy(m *catalog.Medium, r *atollv1.SetSettingsRequest) (err error) {
 	next := withRequest(settings.Of(*m), r)
 	if r.Redundancy != "" {
-		if next.Redundancy, err = b.redundancy(r.Redundancy, 0); err != nil {
+		if next.Redundancy, err = svc.policies.Redundancy(r.Redundancy, 0); err != nil {
 			return err
 		}
 	}
 	p := withClasses(next.Redundancy, next.Classes)
 	p.Compress = next.Compress
-	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), checkCache(r.GetCache(), m.Kind), b.checkClasses(p, m.Policy)); err != nil {
+	if err := cmp.Or(checkCompression(r.GetCompress(), m.Kind), checkCache(r.GetCache(), m.Kind), checkClasses(svc.cat, p, m.Policy)); err != nil {
 		return err
 	}
 	return settings.Change(m, func(s *settings.Settings) { *s = next })
 }
 
+func (svc *volumeService) SetRedundancy(ctx context.Context, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Volume, error) {
+		return svc.setSettingsHere(ctx, rec, api.AsSettings(r))
+	})
+}
+
+func (svc *volumeService) SetSettings(ctx context.Context, r *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.Volume, error) { return svc.setSettingsHere(ctx, rec, r) })
+}
+
 // setSettingsHere is SetSettings at the primary. Existing data is converted in the background, and
 // the volume stays open for that.
-func (b *Backend) setSettingsHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
-	if err := b.lowerMinReplicas(ctx, rec.ID, r); err != nil {
+func (svc *volumeService) setSettingsHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	if err := svc.lowerMinReplicas(ctx, rec.ID, r); err != nil {
 		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
 	}
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := svc.media.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
 	defer o.Release()
 	var refused error
-	err = o.Medium().Update(ctx, func(m *catalog.Medium) { refused = b.changePolicy(m, r) })
+	err = o.Medium().Update(ctx, func(m *catalog.Medium) { refused = svc.changePolicy(m, r) })
 	if err = cmp.Or(err, refused); err != nil {
 		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
 	}
-	b.logChange(ctx, o.Medium().Info())
+	svc.records.LogChange(ctx, o.Medium().Info())
 	if o.Medium().OffClassAfterMark() { // The next write goes to the new class.
 		if err := o.Medium().SealOpen(ctx); err != nil {
-			b.log.Debug("open segments not sealed; retrying in the background", "medium", rec.ID, "err", err)
+			svc.log.Debug("open segments not sealed; retrying in the background", "medium", rec.ID, "err", err)
 		}
 	}
 	o.Volume().Reclaim()
-	b.monitor.ReviseClone(ctx, rec.ID)
-	v := b.describe(o.Medium().Info())
-	v.SharedRedundancy, err = b.monitor.SharedRedundancy(ctx, o.Medium().Info())
+	svc.monitor.ReviseClone(ctx, rec.ID)
+	v := svc.describer.describe(o.Medium().Info())
+	v.SharedRedundancy, err = svc.monitor.SharedRedundancy(ctx, o.Medium().Info())
 	return v, err
+}
+
+// maxRecordConflicts is how often a change of a medium's record is retried.
+const maxRecordConflicts = 10
+
+// lowerMinReplicas stores the request's minimum if that lowers the medium's. It does not open the
+// medium, because opening or closing it may be what waits for replicas.
+func (svc *volumeService) lowerMinReplicas(ctx context.Context, id atoll.MediumID, r *atollv1.SetSettingsRequest) error {
+	if r.MinReplicas == nil {
+		return nil
+	}
+	for try := 0; ; try++ {
+		rec, err := svc.cat.Medium(ctx, id)
+		if err != nil {
+			return err
+		}
+		changed, st := rec, svc.cat.State()
+		if err := svc.changePolicy(&changed, r); err != nil {
+			return err
+		}
+		if settings.MinReplicas(st, &changed) >= settings.MinReplicas(st, &rec) {
+			return nil
+		}
+		if err := settings.Change(&rec, func(s *settings.Settings) { s.MinReplicas = int(*r.MinReplicas) }); err != nil {
+			return err
+		}
+		if _, err := svc.cat.UpdateMedium(ctx, rec); !errors.Is(err, atoll.ErrConflict) || try == maxRecordConflicts {
+			return err
+		}
+	}
 }

@@ -16,9 +16,8 @@ import (
 // minScrubInterval is the shortest time between two scrubs of a store.
 const minScrubInterval = time.Minute
 
-// SetRemoteScrub implements api.Remotes.
-func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
-	r, err := b.findRemote(ctx, q.Name)
+func (svc *remoteService) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
+	r, err := findRemote(ctx, svc.cat, q.Name)
 	switch {
 	case err != nil:
 	case !r.IsStore():
@@ -31,7 +30,7 @@ func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubR
 	if err != nil {
 		return nil, err
 	}
-	r, err = b.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) {
+	r, err = svc.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) {
 		s := &r.Scrub
 		s.Interval, s.Percent, _ = r.ScrubSchedule()
 		s.Off = q.Off
@@ -65,28 +64,9 @@ func scrubMessage(r catalog.Remote) *atollv1.RemoteScrub {
 	return out
 }
 
-// checkAllowHoles refuses a restore with holes that cannot be carried out.
-func (b *Backend) checkAllowHoles(q *atollv1.RestoreFromRemoteRequest) error {
-	if q.AllowHoles && q.All {
-		return fmt.Errorf("only copies that are named can be restored with holes: %w", atoll.ErrInvalid)
-	}
-	return nil
-}
-
-func lossMessage(l *catalog.RestoreLoss) *atollv1.RestoreLoss {
-	if l == nil {
-		return nil
-	}
-	out := &atollv1.RestoreLoss{Bytes: l.Bytes, Files: l.Files, MoreRanges: l.MoreRanges, MoreFiles: l.MoreFiles, Index: l.Index}
-	for _, r := range l.Ranges {
-		out.Ranges = append(out.Ranges, &atollv1.LostRange{Offset: r[0], Length: r[1]})
-	}
-	return out
-}
-
 // listUnfinished returns the unfinished copies in a store, or those that were begun under a name.
-func (b *Backend) listUnfinished(ctx context.Context, remote, name string) (out []*atollv1.Copy, err error) {
-	store, err := b.openStore(ctx, remote, false)
+func (svc *remoteService) listUnfinished(ctx context.Context, remote, name string) (out []*atollv1.Copy, err error) {
+	store, err := openStore(ctx, svc.cat, remote, false)
 	if err != nil {
 		return nil, err
 	}

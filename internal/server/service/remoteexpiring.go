@@ -14,17 +14,16 @@ import (
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
-// ListExpiringCopies implements api.Remotes.
-func (b *Backend) ListExpiringCopies(ctx context.Context, q *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+func (svc *remoteService) ListExpiringCopies(ctx context.Context, q *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
 	var copies []offsite.Copy
 	var err error
 	switch {
 	case (q.Rule == nil) == (len(q.Schedules) == 0):
 		err = fmt.Errorf("want either a rule or schedules: %w", atoll.ErrInvalid)
 	case q.Rule != nil:
-		copies, err = b.expiringWithRule(ctx, q.Rule)
+		copies, err = svc.expiringWithRule(ctx, q.Rule)
 	default:
-		copies, err = b.expiringWithSchedules(ctx, q.Schedules)
+		copies, err = svc.expiringWithSchedules(ctx, q.Schedules)
 	}
 	if err != nil {
 		return nil, err
@@ -40,35 +39,35 @@ func copiesMessage(copies []offsite.Copy) *atollv1.ListCopiesResponse {
 	return out
 }
 
-func (b *Backend) expiringWithRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) ([]offsite.Copy, error) {
-	rule, err := b.checkRule(ctx, q)
+func (svc *remoteService) expiringWithRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) ([]offsite.Copy, error) {
+	rule, err := svc.checkRule(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	old, exists := b.cat.State().RemoteRules[rule.Name]
+	old, exists := svc.cat.State().RemoteRules[rule.Name]
 	if exists && old.Remote != rule.Remote {
 		return nil, fmt.Errorf("rule %q: %w", rule.Name, errOtherRemote(old))
 	}
 	if old.SameSettings(rule) {
 		return nil, nil
 	}
-	list, err := b.listStore(ctx, rule.Remote)
+	list, err := listStore(ctx, svc.cat, rule.Remote)
 	if err != nil {
 		return nil, err
 	}
-	return list.ExpiringWithRule(ctx, b.cat, rule, b.cat.Clock().Now())
+	return list.ExpiringWithRule(ctx, svc.cat, rule, svc.cat.Clock().Now())
 }
 
-func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv1.SetRemoteScheduleRequest) ([]offsite.Copy, error) {
+func (svc *remoteService) expiringWithSchedules(ctx context.Context, schedules []*atollv1.SetRemoteScheduleRequest) ([]offsite.Copy, error) {
 	if len(schedules) > catalog.MaxRemoteCopies {
 		return nil, fmt.Errorf("want at most %d schedules: %w", catalog.MaxRemoteCopies, atoll.ErrTooLarge)
 	}
-	st, remote, changed := b.cat.State(), schedules[0].GetRemote(), map[atoll.MediumID]string{}
+	st, remote, changed := svc.cat.State(), schedules[0].GetRemote(), map[atoll.MediumID]string{}
 	for _, q := range schedules {
 		if q.GetRemote() != remote {
 			return nil, fmt.Errorf("want schedules for one remote: %w", atoll.ErrInvalid)
 		}
-		rec, err := naming.Find(ctx, b.cat, q.GetName())
+		rec, err := naming.Find(ctx, svc.cat, q.GetName())
 		if errors.Is(err, atoll.ErrNotExist) && len(schedules) > 1 { // Its own call fails, and the others need not.
 			continue
 		}
@@ -84,7 +83,7 @@ func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv
 			continue
 		}
 		if !recorded { // A remote that was removed and added again has copies without records.
-			if recorded, err = b.hasCopies(ctx, remote, rec.ID); err != nil {
+			if recorded, err = svc.hasCopies(ctx, remote, rec.ID); err != nil {
 				return nil, err
 			}
 		}
@@ -95,18 +94,18 @@ func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv
 	if len(changed) == 0 {
 		return nil, nil
 	}
-	list, err := b.listStore(ctx, remote)
+	list, err := listStore(ctx, svc.cat, remote)
 	if err != nil {
 		return nil, err
 	}
 	return list.ExpiringWithSchedules(st, changed)
 }
 
-func (b *Backend) hasCopies(ctx context.Context, remote string, id atoll.MediumID) (bool, error) {
-	store, err := b.openStore(ctx, remote, false)
+func (svc *remoteService) hasCopies(ctx context.Context, remote string, id atoll.MediumID) (bool, error) {
+	store, err := openStore(ctx, svc.cat, remote, false)
 	if err != nil {
 		return false, err
 	}
 	defer store.Close()
-	return store.HasCopies(ctx, b.cat.State(), id)
+	return store.HasCopies(ctx, svc.cat.State(), id)
 }

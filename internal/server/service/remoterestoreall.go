@@ -17,7 +17,39 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
+
+// RestoreFromRemote checks all named copies before the first is
+// started. With q.All, what cannot be restored is left out with a note.
+func (svc *remoteService) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
+	q.All = q.All || q.Live
+	if q.All == (len(q.Copies) > 0) || q.NewName != "" && len(q.Copies) != 1 {
+		return nil, fmt.Errorf("restore: want either copies or all, and a new name only for a single copy: %w", atoll.ErrInvalid)
+	}
+	if err := cmp.Or(checkCount(len(q.Copies), 0), checkRemoteRate(q.Rate), checkAllowHoles(q)); err != nil {
+		return nil, err
+	}
+	if q.Redundancy != "" {
+		if _, err := svc.policies.Redundancy(q.Redundancy, 0); err != nil {
+			return nil, err
+		}
+	}
+	store, err := openStore(ctx, svc.cat, q.Remote, false)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	plan, err := svc.restorer.Plan(ctx, store, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.RemoteTasks{}
+	if q.All && !q.MediaOnly {
+		svc.restoreCluster(ctx, store, q, plan, out)
+	}
+	return svc.restorer.Start(ctx, store, q, plan, out)
+}
 
 // maxClusterNotes bounds the notes about users, directories and rules.
 const maxClusterNotes = 1000
@@ -25,7 +57,7 @@ const maxClusterNotes = 1000
 // clusterRestore creates the users, access keys, settings, directories and rules of a stored description. It changes
 // nothing that exists, and an entry that fails does not stop the others.
 type clusterRestore struct {
-	b      *Backend
+	svc    *remoteService
 	remote string
 	out    *atollv1.RemoteTasks
 	// users has the names of the description's users, and media those of the live media to be restored.
@@ -35,10 +67,10 @@ type clusterRestore struct {
 
 // restoreCluster restores what the cluster of a plan's copies had besides media, and reports in out.
 // It comes before the media, so that none is ever there without its owner's restrictions.
-func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest, plan offsite.Plan, out *atollv1.RemoteTasks) {
-	r := &clusterRestore{b: b, remote: q.Remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
+func (svc *remoteService) restoreCluster(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest, plan offsite.Plan, out *atollv1.RemoteTasks) {
+	r := &clusterRestore{svc: svc, remote: q.Remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
 	out.Cluster = &atollv1.RestoredCluster{}
-	c, note, err := store.ChooseCluster(ctx, b.cat.State().Cluster.ID.String(), plan.Clusters)
+	c, note, err := store.ChooseCluster(ctx, svc.cat.State().Cluster.ID.String(), plan.Clusters)
 	r.leaveOut(err)
 	if note != "" {
 		r.note("%s", note)
@@ -76,9 +108,9 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 
 // isOtherPerson reports whether a name belongs to a user who is not the description's user.
 func (r *clusterRestore) isOtherPerson(ctx context.Context, c *offsite.Cluster, name string) (bool, error) {
-	here, err := r.b.cat.User(ctx, name)
+	here, err := r.svc.cat.User(ctx, name)
 	if err != nil || name == catalog.Root {
-		return false, unlessMissing(err)
+		return false, naming.UnlessMissing(err)
 	}
 	return !slices.ContainsFunc(c.Users, func(saved offsite.User) bool { return saved.Name == name && saved.Is(here) }), nil
 }
@@ -101,12 +133,12 @@ func (r *clusterRestore) leaveOut(err error) {
 // restoreUsers restores a cluster's users, access keys and settings once, so that a repeated restore does
 // not bring back one that was removed since. A cluster in use takes administrators only from a cluster that was named.
 func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, named bool) error {
-	rec, err := r.b.cat.Remote(ctx, r.remote)
+	rec, err := r.svc.cat.Remote(ctx, r.remote)
 	if err != nil {
 		return err
 	}
 	inUse, complete := false, true
-	err = r.b.cat.EachMedium(ctx, "", func(m catalog.Medium) { inUse = inUse || m.RestoredFrom == "" })
+	err = r.svc.cat.EachMedium(ctx, "", func(m catalog.Medium) { inUse = inUse || m.RestoredFrom == "" })
 	if err != nil {
 		return err
 	}
@@ -114,7 +146,7 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 		return err
 	}
 	for _, u := range c.Users {
-		have, err := r.b.cat.User(ctx, u.Name)
+		have, err := r.svc.cat.User(ctx, u.Name)
 		customized := u.Hash != "" || u.Strict || u.Quota != 0
 		// Root has no record until it is changed, and an unencrypted store may have kept nothing of it.
 		changesRoot := u.Name == catalog.Root && have.Rev == 0 && customized
@@ -149,7 +181,7 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 		return err
 	}
 	if complete && r.out.Cluster.Omitted == failures {
-		_, err = r.b.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
+		_, err = r.svc.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
 	}
 	return err
 }
@@ -159,15 +191,15 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin, Viewer: saved.Viewer,
 		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created, Salt: saved.Salt, Review: r.review,
 	}
-	err := r.b.restoreSignOn(&u, saved)
-	err = cmp.Or(err, checkViewer(u), r.b.checkForeignUser(ctx, u))
+	err := restoreSignOn(&u, saved)
+	err = cmp.Or(err, checkViewer(u), naming.CheckForeignUser(ctx, r.svc.cat, u))
 	if err != nil {
 		return err
 	}
 	r.users[u.Name] = true
-	if _, err = r.b.cat.ImportUser(ctx, u); err == nil {
+	if _, err = r.svc.cat.ImportUser(ctx, u); err == nil {
 		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
-		r.b.note(ctx, callEvent(u.Name, "", "restore user%s", describeRole(u.Admin, u.Viewer)))
+		r.svc.note(ctx, catalog.CallEvent(u.Name, "", "restore user%s", describeRole(u.Admin, u.Viewer)))
 		if u.Admin {
 			r.note("restored the administrator %q", u.Name)
 		}
@@ -175,7 +207,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 	if !errors.Is(err, atoll.ErrExist) {
 		return explainOwner(err)
 	}
-	have, err := r.b.cat.User(ctx, u.Name)
+	have, err := r.svc.cat.User(ctx, u.Name)
 	if err == nil && !saved.Is(have) {
 		r.note(`user %q may be another person here, so root gets the restored directories and media of that user; "atoll chown" passes them on`, u.Name)
 	} else if err == nil && !have.Created.Equal(u.Created) {
@@ -186,7 +218,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 
 // restoreSettings sets what is not set here. Unless the description is trusted, it only names the values.
 func (r *clusterRestore) restoreSettings(ctx context.Context, c *offsite.Cluster, trusted bool) {
-	have := settings.OverrideValues(r.b.cat.State().Overrides)
+	have := settings.OverrideValues(r.svc.cat.State().Overrides)
 	for _, name := range slices.Sorted(maps.Keys(c.Settings)) {
 		switch value := c.Settings[name]; {
 		case have[name] == value:
@@ -195,7 +227,7 @@ func (r *clusterRestore) restoreSettings(ctx context.Context, c *offsite.Cluster
 		case !trusted:
 			r.note("passed over: setting %.40q, which was %.40q: this cluster has media of its own", name, value)
 		default:
-			_, err := r.b.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value})
+			_, err := r.svc.cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value})
 			r.leaveOut(err)
 			if err == nil {
 				r.out.Cluster.Settings = append(r.out.Cluster.Settings, name+"="+value)
@@ -212,20 +244,20 @@ func (r *clusterRestore) restoreDirectory(ctx context.Context, d offsite.Directo
 		r.note("passed over: directory %q: a restored medium needs the name", d.Path)
 		return nil
 	}
-	e, err := r.b.cat.Entry(ctx, d.Path)
+	e, err := r.svc.cat.Entry(ctx, d.Path)
 	if e.Dir != nil && e.Dir.Owner != d.Owner {
 		r.note("directory %q is left as it is: it belongs to %q, not to %q", d.Path, e.Dir.Owner, d.Owner)
 	}
-	if e.Dir != nil || unlessMissing(err) != nil {
+	if e.Dir != nil || naming.UnlessMissing(err) != nil {
 		return err
 	}
 	// If the original cluster had the user too, an administrator there has given the directory away.
 	if top, _, _ := strings.Cut(d.Path, "/"); !r.users[top] {
-		if err := r.b.CheckReserved(ctx, d.Path, d.Owner); err != nil {
+		if err := naming.CheckReserved(ctx, r.svc.cat, d.Path, d.Owner); err != nil {
 			return err
 		}
 	}
-	if _, err := r.b.cat.MakeDirectory(ctx, d.Path, d.Owner, false); err != nil {
+	if _, err := r.svc.cat.MakeDirectory(ctx, d.Path, d.Owner, false); err != nil {
 		return err
 	}
 	r.out.Cluster.Directories++
@@ -240,20 +272,20 @@ func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRul
 	}
 	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, RuleOptions: saved.RuleOptions, Paused: true}
 	if saved.Store != "" {
-		rule.Remote = storeAt(r.b.cat.State(), saved.Store)
+		rule.Remote = storeAt(r.svc.cat.State(), saved.Store)
 		if rule.Remote == "" {
 			r.note("passed over: rule %.80q: add a remote for %.200q, and repeat the restore", saved.Name, saved.Store)
 			return nil
 		}
 	}
-	_, err := r.b.cat.AddRemoteRule(ctx, rule)
+	_, err := r.svc.cat.AddRemoteRule(ctx, rule)
 	if err == nil {
 		r.out.Cluster.Rules = append(r.out.Cluster.Rules, rule.Name)
 	}
 	if !errors.Is(err, atoll.ErrExist) {
 		return err
 	}
-	have, err := r.b.cat.RemoteRule(ctx, rule.Name)
+	have, err := r.svc.cat.RemoteRule(ctx, rule.Name)
 	if err == nil && !have.SameSettings(rule) {
 		r.note("rule %q is left as it is, and differs from the stored one", rule.Name)
 	}
@@ -270,10 +302,96 @@ func storeAt(st *catalog.State, address string) string {
 	return ""
 }
 
-// checkVersionsRestore refuses a restore of earlier versions that a job could not carry out.
-func (b *Backend) checkVersionsRestore(q *atollv1.RestoreFromRemoteRequest) error {
-	if q.Versions && q.AllowHoles {
+// checkAllowHoles refuses a restore with holes that cannot be carried out.
+func checkAllowHoles(q *atollv1.RestoreFromRemoteRequest) error {
+	switch {
+	case q.AllowHoles && q.All:
+		return fmt.Errorf("only copies that are named can be restored with holes: %w", atoll.ErrInvalid)
+	case q.AllowHoles && q.Versions:
 		return fmt.Errorf("a restore with holes cannot include earlier versions: %w", atoll.ErrInvalid)
 	}
 	return nil
+}
+
+// restoreKeys adds the access keys of a description, unless an earlier restore has. If the description
+// is not trusted, a key is added only for a user who came from it.
+func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, again, trusted bool) error {
+	all := slices.Concat(c.AccessKeys, c.SignOnKeys)
+	if len(all) == 0 {
+		return nil
+	}
+	keys, err := r.svc.cat.ImportKeys(ctx, r.svc.keys)
+	if err != nil {
+		return err
+	}
+	saved := map[string]offsite.User{}
+	for _, u := range c.Users {
+		saved[u.Name] = u
+	}
+	for i, k := range all {
+		if keys.Has(k.ID) || k.Expired() {
+			continue
+		}
+		if again {
+			r.note("passed over: access key %.20q: the keys were restored before", k.ID)
+			continue
+		}
+		u, err := r.svc.cat.User(ctx, k.User)
+		sameUser := u.Name != catalog.Root && u.Created.Equal(saved[u.Name].Created)
+		// A local user is never suspended, so its keys would outlast the person's account at the provider.
+		otherAccount := i >= len(c.AccessKeys) && u.Account() != catalog.AccountOf(saved[u.Name].Issuer, saved[u.Name].Subject)
+		othersBucket := false
+		if err == nil && k.BucketOwner != "" && k.BucketOwner != k.User {
+			othersBucket, err = r.isOtherPerson(ctx, c, k.BucketOwner)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
+		case otherAccount || !saved[u.Name].Is(u):
+			err = fmt.Errorf("access key %.20q: its user %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, u.Name, atoll.ErrDenied)
+		case othersBucket:
+			err = fmt.Errorf("access key %.20q: its bucket's owner %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, k.BucketOwner, atoll.ErrDenied)
+		case !trusted && !sameUser:
+			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
+		default:
+			err = keys.Add(ctx, k, u, r.review)
+		}
+		r.leaveOut(err)
+		if err == nil {
+			r.out.Cluster.AccessKeys++
+			r.svc.note(ctx, catalog.CallEvent(k.ID, "", "restore access key of user %s", u.Name))
+		}
+	}
+	return nil
+}
+
+// pauseAccess has the operator review the passwords and keys that a description is about to bring, because the store may
+// not have heard of their end. A cluster in use keeps serving its own users, unless the store is known to be of the past.
+func (r *clusterRestore) pauseAccess(ctx context.Context, c *offsite.Cluster, store catalog.Remote, inUse bool) (err error) {
+	hasLogins := len(c.AccessKeys)+len(c.SignOnKeys) > 0 || slices.ContainsFunc(c.Users, func(u offsite.User) bool { return u.Hash != "" })
+	if !hasLogins || store.UsersFrom == c.ID {
+		return nil
+	}
+	spared := false
+	if inUse && store.AsOf.IsZero() { // Media alone prove nothing: a Redis client creates one by reconnecting.
+		if spared, err = r.hasOwnLogins(ctx); err != nil {
+			return err
+		}
+	}
+	if r.review, err = r.svc.cat.PauseAccess(ctx, c.Time, !spared); err == nil {
+		r.note(`no %spassword or key is accepted until root has reviewed them with "atoll cluster resume"`, either(r.review != "", "restored ", ""))
+	}
+	return err
+}
+
+// hasOwnLogins reports whether a pause would shut out anybody who can use this cluster now.
+func (r *clusterRestore) hasOwnLogins(ctx context.Context) (bool, error) {
+	users, err := r.svc.cat.Users(ctx)
+	if err != nil {
+		return false, err
+	}
+	keys, err := r.svc.cat.AccessKeys(ctx)
+	return len(keys) > 0 || slices.ContainsFunc(users, func(u catalog.User) bool { return u.Hash != "" || u.SignOn != nil }), err
 }

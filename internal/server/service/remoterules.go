@@ -27,7 +27,7 @@ const (
 )
 
 // checkRule returns the rule that a request asks for, or why it cannot be set.
-func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (catalog.RemoteRule, error) {
+func (svc *remoteService) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (catalog.RemoteRule, error) {
 	if q.All == (len(q.Paths) > 0) {
 		return catalog.RemoteRule{}, fmt.Errorf("rule %.80q: want either paths or all: %w", q.Name, atoll.ErrInvalid)
 	}
@@ -36,7 +36,7 @@ func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest
 		_, err = settings.ParseScheduleAt(keep, q.At, q.TimeZone)
 	}
 	if err == nil {
-		err = b.checkWritable(ctx, q.Remote)
+		err = svc.checkWritable(ctx, q.Remote)
 	}
 	if err != nil {
 		return catalog.RemoteRule{}, err
@@ -45,9 +45,9 @@ func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest
 	rule.Exclude = slices.Compact(slices.Sorted(slices.Values(q.Exclude)))
 	rule.At, rule.TimeZone, rule.KeepDeleted = q.At, q.TimeZone, q.KeepDeleted.AsDuration()
 	rule.Lock = q.Lock.AsDuration()
-	st := b.cat.State()
+	st := svc.cat.State()
 	if err = st.CheckRule(rule); err == nil && rule.Lock != 0 {
-		err = b.checkRuleLock(ctx, rule)
+		err = svc.checkRuleLock(ctx, rule)
 	}
 	if err != nil {
 		return rule, fmt.Errorf("rule %.80q: %w", rule.Name, err)
@@ -56,12 +56,12 @@ func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest
 }
 
 // checkRuleLock refuses locks that the cap or the rule's store does not allow.
-func (b *Backend) checkRuleLock(ctx context.Context, rule catalog.RemoteRule) error {
-	if longest := b.cat.State().LongestRuleLock(); rule.Lock > longest {
+func (svc *remoteService) checkRuleLock(ctx context.Context, rule catalog.RemoteRule) error {
+	if longest := svc.cat.State().LongestRuleLock(); rule.Lock > longest {
 		return fmt.Errorf("the cluster's setting max-lock allows a lock of at most %s, since a rule locks for up to half as long again: %w",
 			atoll.FormatDuration(longest), atoll.ErrInvalid)
 	}
-	store, err := b.openStore(ctx, rule.Remote, true)
+	store, err := openStore(ctx, svc.cat, rule.Remote, true)
 	if err != nil {
 		return err
 	}
@@ -84,21 +84,20 @@ func errOtherRemote(rule catalog.RemoteRule) error {
 	return api.WithHint(fmt.Errorf("it %w for remote %q", atoll.ErrExist, rule.Remote), "choose another name")
 }
 
-// SetRemoteRule implements api.Remotes.
-func (b *Backend) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
-	want, err := b.checkRule(ctx, q)
+func (svc *remoteService) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+	want, err := svc.checkRule(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	before := b.cat.State()
-	rule, err := b.cat.AddRemoteRule(ctx, want)
+	before := svc.cat.State()
+	rule, err := svc.cat.AddRemoteRule(ctx, want)
 	if errors.Is(err, atoll.ErrExist) {
-		rule, err = b.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
+		rule, err = svc.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
 			if r.Remote != want.Remote {
 				return errOtherRemote(*r)
 			}
 			if r.Lock != want.Lock {
-				r.State.Locks = catalog.NewRuleLocks(want.Lock, b.cat.Clock().Now())
+				r.State.Locks = catalog.NewRuleLocks(want.Lock, svc.cat.Clock().Now())
 			}
 			if !r.SameSettings(want) {
 				r.Paths, r.Keep, r.RuleOptions, r.State.Last = want.Paths, want.Keep, want.RuleOptions, time.Time{}
@@ -109,10 +108,10 @@ func (b *Backend) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleReq
 	if err != nil {
 		return nil, err
 	}
-	if err := offsite.AssignRules(ctx, b.cat); err != nil {
+	if err := offsite.AssignRules(ctx, svc.cat); err != nil {
 		return nil, fmt.Errorf("rule %q is set, but not yet for all its media: %w", rule.Name, err)
 	}
-	return &atollv1.SetRemoteRuleResponse{Rule: ruleMessage(b.cat.State(), rule), Notes: b.ruleNotes(ctx, before, rule)}, nil
+	return &atollv1.SetRemoteRuleResponse{Rule: ruleMessage(svc.cat.State(), rule), Notes: svc.ruleNotes(ctx, before, rule)}, nil
 }
 
 // checkDistinct refuses a rule that has a path of another for the same remote, since only one could copy it.
@@ -127,7 +126,7 @@ func checkDistinct(st *catalog.State, rule catalog.RemoteRule) error {
 }
 
 // ruleNotes says what a user may not expect of a rule that was just set.
-func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule catalog.RemoteRule) (notes []string) {
+func (svc *remoteService) ruleNotes(ctx context.Context, before *catalog.State, rule catalog.RemoteRule) (notes []string) {
 	switch locked := before.RemoteRules[rule.Name].Lock > 0; {
 	case locked && rule.Lock == 0:
 		notes = append(notes, "the rule no longer locks its copies; their present locks run out")
@@ -135,11 +134,11 @@ func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule cat
 		notes = append(notes, `expired copies keep their space until a lifecycle rule for noncurrent versions or "atoll remote prune --purge-after AGE" frees it`)
 	}
 	for _, path := range slices.Concat(rule.Paths, rule.Exclude) {
-		if _, err := b.cat.Entry(ctx, path); errors.Is(err, atoll.ErrNotExist) {
+		if _, err := svc.cat.Entry(ctx, path); errors.Is(err, atoll.ErrNotExist) {
 			notes = append(notes, fmt.Sprintf("nothing is called %q yet", path))
 		}
 	}
-	for key, c := range b.cat.State().RemoteCopies.All() {
+	for key, c := range svc.cat.State().RemoteCopies.All() {
 		switch old := before.RemoteCopies.Get(key); {
 		case key.Remote != rule.Remote || c.Trashed || rule.Paused || !rule.Covers(c.Name):
 		case old.Scheduled:
@@ -154,24 +153,23 @@ func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule cat
 	return slices.Compact(notes)
 }
 
-func (b *Backend) findRule(ctx context.Context, name string) (catalog.RemoteRule, error) {
-	rule, err := b.cat.RemoteRule(ctx, name)
+func (svc *remoteService) findRule(ctx context.Context, name string) (catalog.RemoteRule, error) {
+	rule, err := svc.cat.RemoteRule(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = api.WithHint(err, `"atoll remote rule ls" lists the rules`)
 	}
 	return rule, err
 }
 
-// UpdateRemoteRule implements api.Remotes.
-func (b *Backend) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
-	rule, err := b.findRule(ctx, q.Name)
+func (svc *remoteService) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
+	rule, err := svc.findRule(ctx, q.Name)
 	if err == nil && !q.GetPaused() {
-		err = b.checkWritable(ctx, rule.Remote)
+		err = svc.checkWritable(ctx, rule.Remote)
 	}
 	if err != nil {
 		return nil, err
 	}
-	rule, err = b.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
+	rule, err = svc.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
 		if q.Paused != nil && *q.Paused != r.Paused {
 			r.Paused, r.State.Since = *q.Paused, time.Now().UTC()
 			if !r.Paused {
@@ -187,32 +185,31 @@ func (b *Backend) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteR
 		return nil
 	})
 	if err == nil && rule.Paused {
-		err = b.cancelRuleJobs(ctx, rule.Name, catalog.JobLock)
+		err = svc.cancelRuleJobs(ctx, rule.Name, catalog.JobLock)
 	}
 	if err == nil {
-		err = offsite.AssignRules(ctx, b.cat)
+		err = offsite.AssignRules(ctx, svc.cat)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return ruleMessage(b.cat.State(), rule), nil
+	return ruleMessage(svc.cat.State(), rule), nil
 }
 
-// RemoveRemoteRule implements api.Remotes.
-func (b *Backend) RemoveRemoteRule(ctx context.Context, q *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
-	if _, err := b.findRule(ctx, q.Name); err != nil {
+func (svc *remoteService) RemoveRemoteRule(ctx context.Context, q *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
+	if _, err := svc.findRule(ctx, q.Name); err != nil {
 		return nil, err
 	}
-	if err := b.cat.RemoveRemoteRule(ctx, q.Name); err != nil {
+	if err := svc.cat.RemoveRemoteRule(ctx, q.Name); err != nil {
 		return nil, err
 	}
-	return &atollv1.RemoveRemoteRuleResponse{}, errors.Join(b.cancelRuleJobs(ctx, q.Name, ""), offsite.AssignRules(ctx, b.cat))
+	return &atollv1.RemoveRemoteRuleResponse{}, errors.Join(svc.cancelRuleJobs(ctx, q.Name, ""), offsite.AssignRules(ctx, svc.cat))
 }
 
-func (b *Backend) cancelRuleJobs(ctx context.Context, rule string, except catalog.RemoteJobKind) error {
-	for _, j := range b.cat.State().RemoteJobs.All() {
+func (svc *remoteService) cancelRuleJobs(ctx context.Context, rule string, except catalog.RemoteJobKind) error {
+	for _, j := range svc.cat.State().RemoteJobs.All() {
 		if j.Rule == rule && j.Active() && j.Kind != except {
-			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			if _, err := offsite.Cancel(ctx, svc.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return err
 			}
 			progress.From(ctx).Add(progress.Media, 1)
@@ -221,14 +218,13 @@ func (b *Backend) cancelRuleJobs(ctx context.Context, rule string, except catalo
 	return nil
 }
 
-// ListRemoteRules implements api.Remotes.
-func (b *Backend) ListRemoteRules(ctx context.Context, _ *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
-	st := b.cat.State()
+func (svc *remoteService) ListRemoteRules(ctx context.Context, _ *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
+	st := svc.cat.State()
 	out := &atollv1.ListRemoteRulesResponse{Unprotected: newUnprotected(st)}
 	for _, rule := range st.RulesFor("") {
 		out.Rules = append(out.Rules, ruleMessage(st, rule))
 	}
-	return out, b.cat.EachMedium(ctx, "", func(rec catalog.Medium) { countUnprotected(out.Unprotected, st, rec, maxUnprotectedListed) })
+	return out, svc.cat.EachMedium(ctx, "", func(rec catalog.Medium) { countUnprotected(out.Unprotected, st, rec, maxUnprotectedListed) })
 }
 
 // newUnprotected returns an empty list, or nil in a cluster without a remote.

@@ -21,7 +21,11 @@ import (
 	"github.com/atollstore/atoll/internal/backup/offsite"
 	"github.com/atollstore/atoll/internal/backup/remote/objstore"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/manage"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 const (
@@ -30,6 +34,19 @@ const (
 	// minRemoteRate is the lowest rate limit. Below it requests would time out.
 	minRemoteRate = 64 << 10
 )
+
+// remoteService serves RemoteService.
+type remoteService struct {
+	cat      *catalog.Catalog
+	media    *mediaset.Set
+	router   *route.Router
+	policies *manage.Policies
+	versions *manage.Versions
+	restorer *offsite.Restorer
+	cluster  *clusterService
+	keys     *crypt.Keyring
+	note     func(context.Context, catalog.Event)
+}
 
 // remoteRecord checks the definition of a remote. Its errors do not quote it: a secret may have
 // been typed in the wrong place.
@@ -87,7 +104,7 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 func hasS3Options(r catalog.Remote) bool { return r.Profile != "" || r.Proxy != "" || r.VirtualHost }
 
 // purgeAge checks the age at which a prune purges deleted objects. With nil it purges none.
-func (b *Backend) purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
+func purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
 	if asked == nil {
 		return nil, nil
 	}
@@ -125,21 +142,20 @@ func remoteMessage(r catalog.Remote) *atollv1.Remote {
 }
 
 // checkAsOf refuses a view of a store's past that could still change.
-func (b *Backend) checkAsOf(r catalog.Remote) error {
-	if r.AsOf.After(b.cat.Clock().Now()) {
+func (svc *remoteService) checkAsOf(r catalog.Remote) error {
+	if r.AsOf.After(svc.cat.Clock().Now()) {
 		return fmt.Errorf("remote %q: %s is in the future: %w", r.Name, r.AsOf.Format(time.RFC3339), atoll.ErrInvalid)
 	}
 	return nil
 }
 
-// AddRemote implements api.Remotes.
-func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
+func (svc *remoteService) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
 	r, err := remoteRecord(q.Remote)
 	if err != nil {
 		return nil, err
 	}
-	st := b.cat.State()
-	if err := b.checkAsOf(r); err != nil {
+	st := svc.cat.State()
+	if err := svc.checkAsOf(r); err != nil {
 		return nil, err
 	}
 	for _, other := range st.Remotes {
@@ -153,12 +169,12 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 	}
 	out := remoteMessage(r)
 	if r.IsStore() {
-		err = b.setUpStore(ctx, r, q.Existing, out)
-	} else if r.Identity, err = mirror.Identify(ctx, b.cat, r); err == nil {
-		err = b.checkAtOthers(ctx, r, "")
+		err = svc.setUpStore(ctx, r, q.Existing, out)
+	} else if r.Identity, err = mirror.Identify(ctx, svc.cat, r); err == nil {
+		err = svc.checkAtOthers(ctx, r, "")
 	}
 	if err == nil {
-		r, err = b.cat.AddRemote(ctx, r)
+		r, err = svc.cat.AddRemote(ctx, r)
 	}
 	if err != nil {
 		return nil, err
@@ -169,7 +185,7 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 
 // setUpStore opens or creates a store, and makes sure that all servers reach the same one. It
 // describes the store in out.
-func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote, existing bool, out *atollv1.Remote) error {
+func (svc *remoteService) setUpStore(ctx context.Context, r catalog.Remote, existing bool, out *atollv1.Remote) error {
 	open := offsite.Create
 	if existing {
 		open = offsite.Open
@@ -186,30 +202,29 @@ func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote, existing boo
 	// Copies and restores list no versions, so the remote is of use without, and its account need not have the permission.
 	if out.Versioned {
 		if err := store.CheckVersions(ctx); err != nil && !errors.Is(err, atoll.ErrDenied) {
-			b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: r.Name, Text: fmt.Sprintf("--lock, --as-of and --purge-after will be refused: %v", err)})
+			svc.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: r.Name, Text: fmt.Sprintf("--lock, --as-of and --purge-after will be refused: %v", err)})
 		}
 	}
 	if r.ReadOnly {
-		return b.checkAtOthers(ctx, r, "")
+		return svc.checkAtOthers(ctx, r, "")
 	}
-	return store.WithProbe(ctx, func(probe string) error { return b.checkAtOthers(ctx, r, probe) })
+	return store.WithProbe(ctx, func(probe string) error { return svc.checkAtOthers(ctx, r, probe) })
 }
 
-func (b *Backend) checkAtOthers(ctx context.Context, r catalog.Remote, probe string) error {
-	return b.router.Others(ctx, func(_ catalog.Process, c *api.Client) error {
+func (svc *remoteService) checkAtOthers(ctx context.Context, r catalog.Remote, probe string) error {
+	return svc.router.Others(ctx, func(_ catalog.Process, c *api.Client) error {
 		_, err := c.Remotes.CheckRemote(api.Forwarding(ctx), &atollv1.CheckRemoteRequest{Remote: remoteMessage(r), Probe: probe})
 		return err
 	})
 }
 
-// CheckRemote implements api.Remotes.
-func (b *Backend) CheckRemote(ctx context.Context, q *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
+func (svc *remoteService) CheckRemote(ctx context.Context, q *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
 	r, err := remoteRecord(q.Remote)
 	if err != nil {
 		return nil, err
 	}
 	if !r.IsStore() {
-		_, err := mirror.Identify(ctx, b.cat, r)
+		_, err := mirror.Identify(ctx, svc.cat, r)
 		return &atollv1.CheckRemoteResponse{}, err
 	}
 	store, err := offsite.Open(ctx, r)
@@ -224,31 +239,29 @@ func (b *Backend) CheckRemote(ctx context.Context, q *atollv1.CheckRemoteRequest
 }
 
 // findRemote returns the record of a remote that a user has named.
-func (b *Backend) findRemote(ctx context.Context, name string) (catalog.Remote, error) {
-	r, err := b.cat.Remote(ctx, name)
+func findRemote(ctx context.Context, cat *catalog.Catalog, name string) (catalog.Remote, error) {
+	r, err := cat.Remote(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		err = api.WithHint(err, `"atoll remote ls" lists the remotes`)
 	}
 	return r, err
 }
 
-// SetRemoteRate implements api.Remotes.
-func (b *Backend) SetRemoteRate(ctx context.Context, q *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
-	_, err := b.findRemote(ctx, q.Name)
+func (svc *remoteService) SetRemoteRate(ctx context.Context, q *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
+	_, err := findRemote(ctx, svc.cat, q.Name)
 	if err = cmp.Or(err, checkRemoteRate(q.Rate)); err != nil {
 		return nil, err
 	}
-	r, err := b.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) { r.Rate = q.Rate })
+	r, err := svc.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) { r.Rate = q.Rate })
 	return remoteMessage(r), err
 }
 
-// RemoveRemote implements api.Remotes.
-func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
-	r, err := b.findRemote(ctx, q.Name)
+func (svc *remoteService) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
+	r, err := findRemote(ctx, svc.cat, q.Name)
 	if err != nil {
 		return nil, err
 	}
-	st := b.cat.State()
+	st := svc.cat.State()
 	if rules := st.RulesFor(r.Name); len(rules) > 0 && !q.Force {
 		return nil, api.WithHint(fmt.Errorf("rule %q uses remote %q: %w", rules[0].Name, r.Name, atoll.ErrBusy), "--force removes its rules too")
 	}
@@ -268,16 +281,15 @@ func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteReque
 		if !q.Force {
 			return nil, api.WithHint(fmt.Errorf("task %s uses remote %q: %w", j.ID, r.Name, atoll.ErrBusy), "wait for it, or cancel it with --force")
 		}
-		if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		if _, err := offsite.Cancel(ctx, svc.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return nil, err
 		}
 	}
-	return &atollv1.RemoveRemoteResponse{}, b.cat.RemoveRemote(ctx, r.Name)
+	return &atollv1.RemoveRemoteResponse{}, svc.cat.RemoveRemote(ctx, r.Name)
 }
 
-// ListRemotes implements api.Remotes.
-func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
-	st, now := b.cat.State(), time.Now()
+func (svc *remoteService) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
+	st, now := svc.cat.State(), time.Now()
 	out := &atollv1.ListRemotesResponse{Summaries: remoteSummaries(st, now)}
 	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
 		m := remoteMessage(st.Remotes[name])
@@ -354,7 +366,7 @@ func remoteSummaries(st *catalog.State, now time.Time) (out []*atollv1.RemoteSum
 }
 
 // remoteEvent describes a call of the service of remotes. It returns false for any other call.
-func (b *Backend) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, bool) {
+func (au *Auditor) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, bool) {
 	about := func(remote, text string) (catalog.Event, bool) {
 		return catalog.Event{Kind: "call", Object: remote, Text: text}, true
 	}
@@ -381,9 +393,9 @@ func (b *Backend) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, b
 		return about(q.Remote, c.What)
 	case *atollv1.SetRemoteScheduleRequest:
 		if q.Off {
-			return b.mediumEvent(ctx, q.Name, "stop copying {kind} to "+q.Remote), true
+			return au.mediumEvent(ctx, q.Name, "stop copying {kind} to "+q.Remote), true
 		}
-		return b.mediumEvent(ctx, q.Name, "copy {kind} to "+q.Remote+" by schedule, keeping "+response[atollv1.CopyState](c).GetKeep()), true
+		return au.mediumEvent(ctx, q.Name, "copy {kind} to "+q.Remote+" by schedule, keeping "+response[atollv1.CopyState](c).GetKeep()), true
 	}
 	return catalog.Event{}, false
 }

@@ -24,16 +24,16 @@ func capLines(lines []string, all string) []string {
 
 // describeAccess lists the users, grants, access keys, certificates and public buckets. After a restore of the
 // metadata nothing tells which of them had ended.
-func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
-	users, err := b.cat.Users(ctx)
+func (svc *clusterService) describeAccess(ctx context.Context) ([]string, error) {
+	users, err := svc.cat.Users(ctx)
 	if err != nil {
 		return nil, err
 	}
-	grants, err := b.describeGrants(ctx, users)
+	grants, err := describeGrants(ctx, svc.cat, users)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := b.cat.AccessKeys(ctx)
+	keys, err := svc.cat.AccessKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -47,27 +47,27 @@ func (b *Backend) describeAccess(ctx context.Context) ([]string, error) {
 		ofGrants = append(ofGrants, fmt.Sprintf("user %q may %s %q", g.User, g.Access, g.Path)+either(g.Trashed, " if it returns from the trash", ""))
 	}
 	for _, k := range keys {
-		if !k.Standby && !k.Expired(b.cat.Clock().Now()) {
+		if !k.Standby && !k.Expired(svc.cat.Clock().Now()) {
 			ofKeys = append(ofKeys, fmt.Sprintf("user %q has the access key %s", k.User, k.ID))
 		}
 	}
-	err = b.cat.EachMedium(ctx, catalog.KindFS, func(m catalog.Medium) {
+	err = svc.cat.EachMedium(ctx, catalog.KindFS, func(m catalog.Medium) {
 		if settings.IsPublic(m) {
 			ofBuckets = append(ofBuckets, fmt.Sprintf("bucket %q is public", m.Name))
 		}
 	})
 	lines := append(capLines(ofUsers, `"atoll user ls" lists all`), capLines(ofGrants, `"atoll grant" lists all`)...)
 	lines = append(lines, capLines(ofKeys, `"atoll s3 key ls" lists all`)...)
-	lines = append(lines, capLines(b.describeCertificates(), `"atoll certificate ls" lists all`)...)
+	lines = append(lines, capLines(svc.describeCertificates(), `"atoll certificate ls" lists all`)...)
 	return append(lines, capLines(ofBuckets, `"atoll s3 bucket ls" lists all`)...), err
 }
 
 // describeCertificates lists the users whose certificates are accepted, and such servers that do not run.
-func (b *Backend) describeCertificates() (lines []string) {
-	st := b.cat.State()
+func (svc *clusterService) describeCertificates() (lines []string) {
+	st := svc.cat.State()
 	for _, c := range st.Certificates {
 		switch {
-		case !c.Valid() || !c.Expires.After(b.cat.Clock().Now()):
+		case !c.Valid() || !c.Expires.After(svc.cat.Clock().Now()):
 		case c.User != "":
 			lines = append(lines, fmt.Sprintf("user %q has a valid certificate", c.User))
 		case !st.RolesOf(c.Server).Running:

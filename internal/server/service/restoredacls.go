@@ -15,23 +15,21 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
 // An object's ACL is stored with the object, so a restore would bring back one that has been withdrawn. After a
 // restore, an object is public by its ACL only if its key was so just before too.
 
-// allowPublicObjects tells how to end the block that a restore sets if it cannot compare ACLs.
-const allowPublicObjects = "public objects are blocked until the bucket's public access block has BlockPublicAcls=false again"
-
 var errPublicObject = errors.New("an object has a public ACL")
 
 // hasPublicACLs reports whether a version has an object with the ACL public-read that may come to count.
-func (b *Backend) hasPublicACLs(ctx context.Context, rec catalog.Medium, v medium.Version) (bool, error) {
+func (svc *versionService) hasPublicACLs(ctx context.Context, rec catalog.Medium, v medium.Version) (bool, error) {
 	if !s3.MayHavePublicACLs(settings.BucketRules.Of(rec)) {
 		return false, nil
 	}
-	err := b.withFiles(ctx, rec, strconv.FormatUint(v.Number, 10), func(then *fs.Client) error {
+	err := svc.withFiles(ctx, rec, strconv.FormatUint(v.Number, 10), func(then *fs.Client) error {
 		return s3.EachExposed(ctx, then, nil, func(string, uint64) error { return errPublicObject })
 	})
 	if err == nil || errors.Is(err, errPublicObject) {
@@ -42,14 +40,14 @@ func (b *Backend) hasPublicACLs(ctx context.Context, rec catalog.Medium, v mediu
 }
 
 // restoreWithACLs restores a version for which hasPublicACLs is true, and fills in the answer.
-func (b *Backend) restoreWithACLs(ctx context.Context, rec catalog.Medium, o *mediaset.Handle, v medium.Version, save bool, out *atollv1.RestoreVersionResponse) error {
-	return b.withFiles(ctx, rec, strconv.FormatUint(v.Number, 10), func(then *fs.Client) error {
+func (svc *versionService) restoreWithACLs(ctx context.Context, rec catalog.Medium, o *mediaset.Handle, v medium.Version, save bool, out *atollv1.RestoreVersionResponse) error {
+	return svc.withFiles(ctx, rec, strconv.FormatUint(v.Number, 10), func(then *fs.Client) error {
 		if opts := undoVersion(rec, v, save); opts != nil {
 			saved, err := o.Backup(ctx, *opts)
 			if err != nil {
 				return err
 			}
-			out.Saved = b.versionMessage(rec, o.State(), saved, nil)
+			out.Saved = manage.VersionMessage(svc.cat, rec, o.State(), saved, nil)
 		}
 		var withdrawn []uint64
 		err := o.RestoreAmended(ctx, v.Number, out.Saved.GetNumber(), func(now *fs.Client) error {
@@ -63,36 +61,24 @@ func (b *Backend) restoreWithACLs(ctx context.Context, rec catalog.Medium, o *me
 		if more := len(withdrawn) - maxAccessLines; more > 0 {
 			out.Exposed = append(out.Exposed, fmt.Sprintf("%d more objects stay private", more))
 		}
-		out.Version = b.versionMessage(rec, o.State(), v, nil)
+		out.Version = manage.VersionMessage(svc.cat, rec, o.State(), v, nil)
 		return err
 	})
 }
 
-// blockPublicObjects changes a record so that no object's ACL counts, and reports whether one did.
-func blockPublicObjects(m *catalog.Medium) (bool, error) {
-	if !s3.AllowsPublicObjects(settings.BucketRules.Of(*m)) {
-		return false, nil
-	}
-	rules, err := s3.BlockPublicObjects(settings.BucketRules.Of(*m))
-	if err == nil {
-		settings.BucketRules.Set(m, rules)
-	}
-	return err == nil, err
-}
-
 // blockUnknownACLs comes before the restore of a bucket whose present state cannot be read. It returns what to tell of that.
-func (b *Backend) blockUnknownACLs(ctx context.Context, rec catalog.Medium) (losses []string, err error) {
+func (svc *versionService) blockUnknownACLs(ctx context.Context, rec catalog.Medium) (losses []string, err error) {
 	if !s3.AllowsPublicObjects(settings.BucketRules.Of(rec)) {
 		return nil, nil
 	}
-	_, err = b.update(ctx, rec.ID, func(m *catalog.Medium) error {
-		_, err := blockPublicObjects(m)
+	_, err = svc.records.Update(ctx, rec.ID, func(m *catalog.Medium) error {
+		_, err := manage.BlockPublicObjects(m)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return []string{"the ACLs of its objects; " + allowPublicObjects}, retry.Sleep(ctx, atoll.S3RevokeWait)
+	return []string{"the ACLs of its objects; " + manage.AllowPublicObjects}, retry.Sleep(ctx, atoll.S3RevokeWait)
 }
 
 // summarizeKeptPrivate returns what the event of a restore says about the lines of restoreWithACLs. It names no object.
@@ -107,8 +93,8 @@ func summarizeKeptPrivate(lines []string) string {
 }
 
 // withFiles calls use with a version of a file system, or its working state.
-func (b *Backend) withFiles(ctx context.Context, rec catalog.Medium, version string, use func(*fs.Client) error) error {
-	h, err := b.volumes.OpenEngine(ctx, rec, version)
+func (svc *versionService) withFiles(ctx context.Context, rec catalog.Medium, version string, use func(*fs.Client) error) error {
+	h, err := svc.media.OpenEngine(ctx, rec, version)
 	if err != nil {
 		return err
 	}

@@ -28,9 +28,8 @@ const (
 	dueLimit = time.Minute
 )
 
-// ResumeDeletion implements api.Backend.
-func (b *Backend) ResumeDeletion(ctx context.Context, r *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error) {
-	st := b.cat.State()
+func (svc *clusterService) ResumeDeletion(ctx context.Context, r *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error) {
+	st := svc.cat.State()
 	if err := st.Reconciled(); err != nil {
 		return nil, api.WithHint(err, `start the servers of all nodes; "atoll node ls" lists them`)
 	}
@@ -38,24 +37,24 @@ func (b *Backend) ResumeDeletion(ctx context.Context, r *atollv1.ResumeDeletionR
 		Paused: st.DeletionPaused(), AccessPaused: st.AccessPause != nil, Problems: health.ProblemMessages(controller.RecoveryProblems(st)),
 	}
 	if !r.DryRun {
-		err := b.cat.ResumeAccess(ctx)
+		err := svc.cat.ResumeAccess(ctx)
 		if err == nil && out.AccessPaused {
-			b.note(ctx, catalog.Event{Kind: "security", Text: "restored users, keys and grants confirmed"})
+			svc.note(ctx, catalog.Event{Kind: "security", Text: "restored users, keys and grants confirmed"})
 			outlastS3Caches(ctx)
 		}
 		if err != nil || r.AccessOnly {
 			return out, err
 		}
-		return out, b.cat.ResumeDeletion(ctx)
+		return out, svc.cat.ResumeDeletion(ctx)
 	}
 	var err error
 	if out.AccessPaused {
-		out.Access, err = b.describeAccess(ctx)
+		out.Access, err = svc.describeAccess(ctx)
 	}
 	if err != nil || !out.Paused || r.AccessOnly {
 		return out, err
 	}
-	for _, list := range []func(context.Context, *dueList) error{b.dueTrash, b.dueBuckets, b.dueCopies, b.dueVersions} {
+	for _, list := range []func(context.Context, *dueList) error{svc.dueTrash, svc.dueBuckets, svc.dueCopies, svc.dueVersions} {
 		if err := list(ctx, &dueList{out}); err != nil {
 			return nil, err
 		}
@@ -82,9 +81,9 @@ func (l *dueList) unchecked(what string, err error) {
 	}
 }
 
-func (b *Backend) dueTrash(ctx context.Context, l *dueList) error {
-	trashed, err := b.cat.Trashed(ctx, 0, 0)
-	reading := b.cat.Clock().Read()
+func (svc *clusterService) dueTrash(ctx context.Context, l *dueList) error {
+	trashed, err := svc.cat.Trashed(ctx, 0, 0)
+	reading := svc.cat.Clock().Read()
 	for _, m := range trashed {
 		if !m.Trash.Protected && reading.Passed(m.Trash.Removed, m.Trash.Expires) {
 			l.add(&atollv1.DueDeletion{Kind: "trash", Name: m.Name, Time: timestamppb.New(m.Trash.Removed)})
@@ -94,35 +93,35 @@ func (b *Backend) dueTrash(ctx context.Context, l *dueList) error {
 }
 
 // dueBuckets lists the buckets with lifecycle rules. To find their expired objects would take a walk through each.
-func (b *Backend) dueBuckets(ctx context.Context, l *dueList) error {
-	return b.cat.EachMedium(ctx, catalog.KindFS, func(m catalog.Medium) {
+func (svc *clusterService) dueBuckets(ctx context.Context, l *dueList) error {
+	return svc.cat.EachMedium(ctx, catalog.KindFS, func(m catalog.Medium) {
 		if settings.HasLifecycle(m) && !mediaset.Mirrored(m) {
 			l.add(&atollv1.DueDeletion{Kind: "bucket", Name: m.Name})
 		}
 	})
 }
 
-func (b *Backend) dueCopies(ctx context.Context, l *dueList) error {
-	st := b.cat.State()
+func (svc *clusterService) dueCopies(ctx context.Context, l *dueList) error {
+	st := svc.cat.State()
 	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
 		if !st.Remotes[name].IsStore() {
 			continue
 		}
-		if err := b.dueCopiesAt(ctx, l, name); err != nil {
+		if err := svc.dueCopiesAt(ctx, l, name); err != nil {
 			l.unchecked(fmt.Sprintf("the copies at %q", name), err)
 		}
 	}
 	return ctx.Err()
 }
 
-func (b *Backend) dueCopiesAt(ctx context.Context, l *dueList, remote string) error {
+func (svc *clusterService) dueCopiesAt(ctx context.Context, l *dueList, remote string) error {
 	ctx, cancel := context.WithTimeout(ctx, dueLimit)
 	defer cancel()
-	list, err := b.listStore(ctx, remote)
+	list, err := listStore(ctx, svc.cat, remote)
 	if err != nil {
 		return err
 	}
-	copies, err := list.Expired(ctx, b.cat)
+	copies, err := list.Expired(ctx, svc.cat)
 	for _, c := range copies {
 		m := copyMessage(c)
 		l.add(&atollv1.DueDeletion{Kind: "copy", Name: m.Name, Version: m.Version, Remote: remote, Time: m.Time})
@@ -130,8 +129,8 @@ func (b *Backend) dueCopiesAt(ctx context.Context, l *dueList, remote string) er
 	return err
 }
 
-func (b *Backend) dueVersions(ctx context.Context, l *dueList) error {
-	schedules, err := b.cat.Schedules(ctx)
+func (svc *clusterService) dueVersions(ctx context.Context, l *dueList) error {
+	schedules, err := svc.cat.Schedules(ctx)
 	if err != nil {
 		return err
 	}
@@ -142,7 +141,7 @@ func (b *Backend) dueVersions(ctx context.Context, l *dueList) error {
 			l.unchecked(fmt.Sprintf("the versions of %d more media", len(schedules)-i), atoll.ErrTimeout)
 			break
 		}
-		if name, err := b.dueVersionsOf(ctx, l, s); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		if name, err := svc.dueVersionsOf(ctx, l, s); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			l.unchecked(fmt.Sprintf("the versions of %q", name), err)
 		}
 	}
@@ -150,10 +149,10 @@ func (b *Backend) dueVersions(ctx context.Context, l *dueList) error {
 }
 
 // dueVersionsOf adds the versions that one schedule does not keep, and returns its medium's name or ID.
-func (b *Backend) dueVersionsOf(ctx context.Context, l *dueList, s catalog.Schedule) (name string, _ error) {
+func (svc *clusterService) dueVersionsOf(ctx context.Context, l *dueList, s catalog.Schedule) (name string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
-	m, err := b.cat.Medium(ctx, s.Medium)
+	m, err := svc.cat.Medium(ctx, s.Medium)
 	if err != nil || m.State != catalog.MediumLive || mediaset.Receiving(m) {
 		return s.Medium.String(), err
 	}
@@ -161,7 +160,7 @@ func (b *Backend) dueVersionsOf(ctx context.Context, l *dueList, s catalog.Sched
 	if err != nil {
 		return m.Name, err
 	}
-	versions, err := maintenance.ExpiredVersions(ctx, b.cat, b, m, rules, b.cat.Clock().Now())
+	versions, err := maintenance.ExpiredVersions(ctx, svc.cat, svc.versions, m, rules, svc.cat.Clock().Now())
 	for _, v := range slices.Backward(versions) {
 		l.add(&atollv1.DueDeletion{Kind: "version", Name: m.Name, Version: v.Number, Time: v.Time})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 	"github.com/atollstore/atoll/internal/server/maintenance"
 )
 
@@ -29,16 +30,16 @@ func unlisted(summary string, err error) (*api.Loss, error) {
 
 func cannotList(err error) string { return fmt.Sprintf("they cannot be listed: %v", err) }
 
-func (b *Backend) scheduleLoss(ctx context.Context, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
+func (svc *versionService) scheduleLoss(ctx context.Context, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
 	rules, err := settings.ParseSchedule(q.Schedule)
 	if err != nil || len(rules) == 0 {
 		return nil, nil // The call reports the error. Without a schedule all versions stay.
 	}
-	rec, err := naming.Find(ctx, b.cat, q.Name)
+	rec, err := naming.Find(ctx, svc.cat, q.Name)
 	if err != nil {
 		return nil, err
 	}
-	loss, err := b.thinningLoss(ctx, rec, rules, q)
+	loss, err := svc.thinningLoss(ctx, rec, rules, q)
 	return loss.And(scheduleLockLoss(rec, q)), err
 }
 
@@ -54,32 +55,32 @@ func scheduleLockLoss(rec catalog.Medium, q *atollv1.SetScheduleRequest) *api.Lo
 }
 
 // thinningLoss has the versions that only the present schedule keeps.
-func (b *Backend) thinningLoss(ctx context.Context, rec catalog.Medium, rules []settings.Rule, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
+func (svc *versionService) thinningLoss(ctx context.Context, rec catalog.Medium, rules []settings.Rule, q *atollv1.SetScheduleRequest) (*api.Loss, error) {
 	s := settings.Of(rec)
 	change := maintenance.ScheduleChange{After: rules, StopsSkipping: s.SkipUnchanged && q.SkipUnchanged != nil && !*q.SkipUnchanged}
 	change.Before, _ = settings.ParseSchedule(s.Schedule) // It was checked when it was set.
 	if change.KeepsAll() {
 		return nil, nil
 	}
-	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+	list, err := svc.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
 	if err != nil {
 		return unlisted("delete the versions that the new schedule does not keep", err)
 	}
 	var items []string
-	for _, v := range change.Dropped(list.Versions, b.cat.Clock().Read()) {
+	for _, v := range change.Dropped(list.Versions, svc.cat.Clock().Read()) {
 		items = append(items, api.VersionItem(rec.Name, v.Number, v.Time.AsTime()))
 	}
 	return api.NewLoss("permanently delete "+api.Counted(len(items), "version", "versions"), items, len(items)), nil
 }
 
-func (b *Backend) remoteScheduleLoss(ctx context.Context, q *atollv1.SetRemoteScheduleRequest) (*api.Loss, error) {
-	copies, err := b.expiringWithSchedules(ctx, []*atollv1.SetRemoteScheduleRequest{q})
+func (svc *remoteService) remoteScheduleLoss(ctx context.Context, q *atollv1.SetRemoteScheduleRequest) (*api.Loss, error) {
+	copies, err := svc.expiringWithSchedules(ctx, []*atollv1.SetRemoteScheduleRequest{q})
 	return api.LossOfCopies(copiesMessage(copies)), err
 }
 
-func (b *Backend) ruleLoss(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*api.Loss, error) {
-	copies, err := b.expiringWithRule(ctx, q)
-	return api.LossOfCopies(copiesMessage(copies)).And(lockLoss(b.cat.State().RemoteRules[q.Name], q)), err
+func (svc *remoteService) ruleLoss(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*api.Loss, error) {
+	copies, err := svc.expiringWithRule(ctx, q)
+	return api.LossOfCopies(copiesMessage(copies)).And(lockLoss(svc.cat.State().RemoteRules[q.Name], q)), err
 }
 
 // lockLoss is the loss of a rule's locks if q replaces it. q is nil if the rule is removed.
@@ -93,26 +94,26 @@ func lockLoss(rule catalog.RemoteRule, q *atollv1.SetRemoteRuleRequest) *api.Los
 	return &api.Loss{Summary: fmt.Sprintf("let the locks of rule %q run out", rule.Name)}
 }
 
-func (b *Backend) rulePauseLoss(ctx context.Context, q *atollv1.UpdateRemoteRuleRequest) (*api.Loss, error) {
+func (svc *remoteService) rulePauseLoss(ctx context.Context, q *atollv1.UpdateRemoteRuleRequest) (*api.Loss, error) {
 	if !q.GetPaused() {
 		return nil, nil
 	}
-	return b.lossWithoutRule(ctx, q.Name)
+	return svc.lossWithoutRule(ctx, q.Name)
 }
 
-func (b *Backend) ruleRemovalLoss(ctx context.Context, q *atollv1.RemoveRemoteRuleRequest) (*api.Loss, error) {
-	loss, err := b.lossWithoutRule(ctx, q.Name)
-	return loss.And(lockLoss(b.cat.State().RemoteRules[q.Name], nil)), err
+func (svc *remoteService) ruleRemovalLoss(ctx context.Context, q *atollv1.RemoveRemoteRuleRequest) (*api.Loss, error) {
+	loss, err := svc.lossWithoutRule(ctx, q.Name)
+	return loss.And(lockLoss(svc.cat.State().RemoteRules[q.Name], nil)), err
 }
 
 // lossWithoutRule is for a rule whose media may return to wider rules, which then thin their own old copies of them.
-func (b *Backend) lossWithoutRule(ctx context.Context, name string) (*api.Loss, error) {
-	st := b.cat.State()
+func (svc *remoteService) lossWithoutRule(ctx context.Context, name string) (*api.Loss, error) {
+	st := svc.cat.State()
 	rule, exists := st.RemoteRules[name]
 	if !exists || rule.Paused || len(st.RulesFor(rule.Remote)) < 2 {
 		return nil, nil
 	}
-	list, err := b.listStore(ctx, rule.Remote)
+	list, err := listStore(ctx, svc.cat, rule.Remote)
 	if err != nil { // A rule can be ended whatever is wrong with its store.
 		return &api.Loss{Summary: "let other rules delete their old copies of this rule's media", Items: []string{cannotList(err)}}, nil
 	}
@@ -120,11 +121,11 @@ func (b *Backend) lossWithoutRule(ctx context.Context, name string) (*api.Loss, 
 	return api.LossOfCopies(copiesMessage(copies)), err
 }
 
-func (b *Backend) bucketRulesLoss(ctx context.Context, q *atollv1.SetBucketRulesRequest) (*api.Loss, error) {
+func (svc *s3Service) bucketRulesLoss(ctx context.Context, q *atollv1.SetBucketRulesRequest) (*api.Loss, error) {
 	if q.Part != "lifecycle" || q.Text == "" {
 		return nil, nil
 	}
-	r, err := b.ListExpiringObjects(ctx, &atollv1.ListExpiringObjectsRequest{Name: q.Name, Lifecycle: q.Text})
+	r, err := svc.ListExpiringObjects(ctx, &atollv1.ListExpiringObjectsRequest{Name: q.Name, Lifecycle: q.Text})
 	if err != nil {
 		return unlisted("delete the objects that the rules cover as they expire", err)
 	}
@@ -135,9 +136,8 @@ func (b *Backend) bucketRulesLoss(ctx context.Context, q *atollv1.SetBucketRules
 	return api.NewLoss("delete "+what+" as they expire", r.Keys, int(r.Objects)), nil
 }
 
-// ListExpiringObjects implements api.S3.
-func (b *Backend) ListExpiringObjects(ctx context.Context, q *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
-	return atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
-		return b.opts.Buckets.ExpiringObjects(ctx, rec, q.Lifecycle)
+func (svc *s3Service) ListExpiringObjects(ctx context.Context, q *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, q, func(rec catalog.Medium) (*atollv1.ListExpiringObjectsResponse, error) {
+		return svc.buckets.ExpiringObjects(ctx, rec, q.Lifecycle)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
@@ -31,27 +32,38 @@ import (
 //
 // The calls that gateways make are authorized here too (frontend.Control).
 
+// Gate implements api.Rights by the table in rpcs.go.
+type Gate struct {
+	cat       *catalog.Catalog
+	rpcs      rpcTable
+	logins    *auth.Service
+	versions  *manage.Versions
+	tasks     *taskService
+	sharedURL func(*atollv1.Volume) string
+	note      func(context.Context, catalog.Event)
+}
+
 // Authorize implements api.Rights.
-func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) error {
-	if err := b.checkRow(ctx, who, request); err != nil {
+func (gate *Gate) Authorize(ctx context.Context, who api.Caller, request any) error {
+	if err := gate.checkRow(ctx, who, request); err != nil {
 		return err
 	}
 	if err := checkFields(request); err != nil {
 		return err
 	}
-	if err := b.guardLocks(ctx, who, request); err != nil {
+	if err := gate.guardLocks(ctx, who, request); err != nil {
 		return err
 	}
-	return b.checkNewName(ctx, who, request)
+	return gate.checkNewName(ctx, who, request)
 }
 
 // checkRow applies the request's row of the table.
-func (b *Backend) checkRow(ctx context.Context, who api.Caller, request any) error {
-	row, err := b.rpcs.of(request)
+func (gate *Gate) checkRow(ctx context.Context, who api.Caller, request any) error {
+	row, err := gate.rpcs.of(request)
 	if err != nil || who.Root || row.who == anyone {
 		return err
 	}
-	r := rights{b, who.Name, who.Dir}
+	r := rights{gate, who.Name, who.Dir}
 	if r.principal().Anonymous() {
 		return fmt.Errorf("not logged in: %w", atoll.ErrDenied)
 	}
@@ -79,7 +91,7 @@ func onlyAdmins() error {
 
 // rights checks the permissions of one user.
 type rights struct {
-	b    *Backend
+	gate *Gate
 	user string
 	dir  string // dir is the user's auth.Principal.Dir.
 }
@@ -102,13 +114,13 @@ func (r rights) own(ctx context.Context, names ...string) error {
 func (r rights) permit(ctx context.Context, act auth.Action, names []string) error {
 	for _, name := range names {
 		name, _, _ = strings.Cut(name, "@")
-		m, err := r.b.cat.MediumByName(ctx, name)
+		m, err := r.gate.cat.MediumByName(ctx, name)
 		switch {
 		case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrInvalid):
 		case err != nil:
 			return err
 		default:
-			if err := r.b.logins.Permit(ctx, r.principal(), auth.Credential{}, act, naming.KindName(m.Kind), m); err != nil {
+			if err := r.gate.logins.Permit(ctx, r.principal(), auth.Credential{}, act, naming.KindName(m.Kind), m); err != nil {
 				return err
 			}
 		}
@@ -118,9 +130,9 @@ func (r rights) permit(ctx context.Context, act auth.Action, names []string) err
 
 // ownPath is own for a directory or a medium.
 func (r rights) ownPath(ctx context.Context, path string) error {
-	e, err := r.b.cat.Entry(ctx, path)
+	e, err := r.gate.cat.Entry(ctx, path)
 	if err != nil {
-		return unlessMissing(err)
+		return naming.UnlessMissing(err)
 	}
 	return r.ownEntry(e)
 }
@@ -134,7 +146,7 @@ func (r rights) ownEntry(e catalog.Entry) error {
 
 // ownTrashed finds a medium in the trash, which must be the user's.
 func (r rights) ownTrashed(ctx context.Context, id, path string) (catalog.Medium, error) {
-	m, err := r.b.trashed(ctx, id, path, r.user)
+	m, err := manage.FindTrashed(ctx, r.gate.cat, id, path, r.user)
 	if err == nil {
 		err = r.mine("volume", m.Name, m.Owner)
 	}
@@ -147,8 +159,8 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 	if r.principal().Keeps(path) {
 		return nil
 	}
-	if inMiMeiDir(path) {
-		return errReserved(path, "MiMei")
+	if naming.InMiMeiDir(path) {
+		return naming.RefuseReserved(path, "MiMei")
 	}
 	if err := r.confined(ctx, path, kind); err != nil {
 		return err
@@ -157,12 +169,12 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 		return nil // These names are the user's, whoever has made the directory.
 	}
 	for p := catalog.ParentPath(path); p != ""; p = catalog.ParentPath(p) {
-		e, err := r.b.cat.Entry(ctx, p)
+		e, err := r.gate.cat.Entry(ctx, p)
 		if errors.Is(err, atoll.ErrNotExist) {
 			continue
 		}
 		if err != nil {
-			return unlessMissing(err)
+			return naming.UnlessMissing(err)
 		}
 		return r.ownEntry(e)
 	}
@@ -172,8 +184,8 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 // placeLike is place for a medium of the same kind as source, NAME or NAME@VERSION.
 func (r rights) placeLike(ctx context.Context, path, source string) error {
 	source, _, _ = strings.Cut(source, "@")
-	m, err := r.b.cat.MediumByName(ctx, source)
-	if unlessMissing(err) != nil {
+	m, err := r.gate.cat.MediumByName(ctx, source)
+	if naming.UnlessMissing(err) != nil {
 		return err
 	}
 	return r.place(ctx, path, m.Kind)
@@ -231,7 +243,7 @@ func (r rights) listDirectory(ctx context.Context, q *atollv1.ListDirectoryReque
 }
 
 func (r rights) getEntry(ctx context.Context, q *atollv1.GetEntryRequest) error {
-	e, err := r.b.findEntry(ctx, q)
+	e, err := findEntry(ctx, r.gate.cat, q)
 	if err != nil || e.Path == "" {
 		return err
 	}
@@ -293,7 +305,7 @@ func (r rights) cancelTask(ctx context.Context, q *atollv1.CancelTaskRequest) er
 
 // ownTask returns ErrDenied unless a task concerns one of the caller's media.
 func (r rights) ownTask(ctx context.Context, id string) error {
-	t, err := r.b.GetTask(ctx, &atollv1.GetTaskRequest{Id: id})
+	t, err := r.gate.tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: id})
 	if err != nil {
 		return err
 	}
@@ -305,8 +317,8 @@ func (r rights) ownTask(ctx context.Context, id string) error {
 
 // owns reports whether a medium exists and belongs to the caller.
 func (r rights) owns(ctx context.Context, name string) (bool, error) {
-	m, err := r.b.cat.MediumByName(ctx, name)
-	return err == nil && r.principal().May(auth.Read, m.Owner), unlessMissing(err)
+	m, err := r.gate.cat.MediumByName(ctx, name)
+	return err == nil && r.principal().May(auth.Read, m.Owner), naming.UnlessMissing(err)
 }
 
 // filterChildren removes the clones that belong to other users.
@@ -317,7 +329,7 @@ func (r rights) filterChildren(ctx context.Context, list *atollv1.ListChildrenRe
 		if err != nil {
 			return err
 		}
-		m, err := r.b.cat.Medium(ctx, id)
+		m, err := r.gate.cat.Medium(ctx, id)
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
 		}
@@ -339,7 +351,7 @@ func (r rights) filterClones(ctx context.Context, versions []*atollv1.Version) e
 		return err
 	}
 	var own atollv1.ListChildrenResponse
-	if own.Children, err = r.b.clones(ctx, id); err != nil {
+	if own.Children, err = manage.Clones(ctx, r.gate.cat, id); err != nil {
 		return err
 	}
 	if err := r.filterChildren(ctx, &own); err != nil {
@@ -356,19 +368,19 @@ func (r rights) filterClones(ctx context.Context, versions []*atollv1.Version) e
 }
 
 // Conceal implements api.Rights.
-func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) error {
+func (gate *Gate) Conceal(ctx context.Context, who api.Caller, response any) error {
 	if v, ok := response.(*atollv1.Volume); ok {
-		if err := b.logins.BindKeys(ctx, who, v); err != nil {
+		if err := gate.logins.BindKeys(ctx, who, v); err != nil {
 			return err
 		}
 		if who.Member == "" { // Only the server that the client has called binds its key.
-			v.SharedUrl = b.opts.SharedURL(v)
+			v.SharedUrl = gate.sharedURL(v)
 		}
 	}
 	if who.Root {
 		return nil
 	}
-	user := rights{b, who.Name, who.Dir}
+	user := rights{gate, who.Name, who.Dir}
 	other := func(owner string) bool { return !user.principal().May(auth.Read, owner) }
 	switch r := response.(type) {
 	case *atollv1.GetStatusResponse:
@@ -415,4 +427,39 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 		r.Tasks = mine
 	}
 	return nil
+}
+
+// checkNewName applies CheckReserved to the name that a request gives to something, if it does.
+// Mirrors and restores from a remote learn their owners later, and call CheckReserved then.
+func (gate *Gate) checkNewName(ctx context.Context, who api.Caller, request any) error {
+	var path, owner, source string
+	switch q := request.(type) {
+	case *atollv1.CreateVolumeRequest:
+		path, owner = q.Name, q.Owner
+	case *atollv1.MakeDirectoryRequest:
+		path, owner = q.Path, q.Owner
+	case *atollv1.CloneVersionRequest:
+		path, owner, source = q.Name, q.Owner, q.Source
+	case *atollv1.RenameRequest:
+		path, source = q.To, q.From
+	case *atollv1.RestoreTrashRequest:
+		m, err := manage.FindTrashed(ctx, gate.cat, q.Id, q.Path, "")
+		if err != nil {
+			return err
+		}
+		path, owner = cmp.Or(q.NewPath, m.Name), m.Owner
+	default:
+		return nil
+	}
+	if !who.Root {
+		owner = cmp.Or(owner, who.Name)
+	}
+	if name, _, _ := strings.Cut(source, "@"); owner == "" && name != "" {
+		m, err := gate.cat.MediumByName(ctx, name)
+		if err != nil {
+			return naming.UnlessMissing(err) // The call reports a missing source.
+		}
+		owner = m.Owner
+	}
+	return naming.CheckReserved(ctx, gate.cat, path, cmp.Or(owner, catalog.Root))
 }

@@ -7,11 +7,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 // access is who may make a call. Administrators may make all.
@@ -40,14 +43,14 @@ type rpc struct {
 	rule func(rights, context.Context, any) error
 	// primary, if set, makes the call run at the primary of the medium that it returns
 	// for the name. It also refuses what is not worth forwarding.
-	primary func(b *Backend, ctx context.Context, name string, request any) (catalog.Medium, error)
+	primary func(ctx context.Context, name string, request any) (catalog.Medium, error)
 	// anywhere, if set, reports whether any server may answer when the primary does not.
 	anywhere func(request any) bool
 }
 
-// allRPCs has a row for each procedure. Authorize, LossOf and atPrimary go by it; a call
+// allRPCs has a row for each procedure. Authorize, LossOf and route.AtPrimary go by it; a call
 // without a row is refused, also to root.
-func allRPCs() []rpc {
+func allRPCs(f *finder, volumes *volumeService, versions *versionService, remotes *remoteService, buckets *s3Service) []rpc {
 	return []rpc{
 		{procedure: rpcs.ClusterServiceGetStatusProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
 		{procedure: rpcs.ClusterServiceListNodesProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
@@ -89,58 +92,58 @@ func allRPCs() []rpc {
 
 		{procedure: rpcs.VolumeServiceCreateVolumeProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.createVolume)},
 		{procedure: rpcs.VolumeServiceListVolumesProcedure, locks: harmless, destroys: nothing, who: users},
-		{procedure: rpcs.VolumeServiceGetVolumeProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: find((*Backend).findWorkingState), anywhere: unlessOpening},
+		{procedure: rpcs.VolumeServiceGetVolumeProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: find(f.findWorkingState), anywhere: unlessOpening},
 		{procedure: rpcs.VolumeServiceCountMediaProcedure, locks: harmless, destroys: nothing, who: users}, // It skips other users' media.
-		{procedure: rpcs.VolumeServiceResizeVolumeProcedure, locks: harmless, destroys: loses((*Backend).resizeLoss), who: owner, medium: "name", primary: find((*Backend).findToResize)},
-		{procedure: rpcs.VolumeServiceDeleteVolumeProcedure, locks: refused, destroys: asStated, who: owner, medium: "name", primary: (*Backend).findMedium},
-		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, locks: harmless, destroys: nothing, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find((*Backend).findToCheck)},
-		{procedure: rpcs.VolumeServiceSetSettingsProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", primary: find((*Backend).findForSettings)},
-		{procedure: rpcs.VolumeServiceSetRedundancyProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", primary: find((*Backend).findForRedundancy)},
-		{procedure: rpcs.VolumeServiceEstimateCompressionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VolumeServiceResizeVolumeProcedure, locks: harmless, destroys: loses(volumes.resizeLoss), who: owner, medium: "name", primary: find(f.findToResize)},
+		{procedure: rpcs.VolumeServiceDeleteVolumeProcedure, locks: refused, destroys: asStated, who: owner, medium: "name", primary: f.findMedium},
+		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, locks: harmless, destroys: nothing, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find(f.findToCheck)},
+		{procedure: rpcs.VolumeServiceSetSettingsProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", primary: find(f.findForSettings)},
+		{procedure: rpcs.VolumeServiceSetRedundancyProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", primary: find(f.findForRedundancy)},
+		{procedure: rpcs.VolumeServiceEstimateCompressionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.VolumeServiceRecoverVolumeProcedure, locks: atServer, destroys: asStated, who: admins, medium: "name"},
-		{procedure: rpcs.VolumeServiceSalvageVolumeProcedure, locks: atServer, destroys: asStated, who: admins, medium: "name", primary: (*Backend).findMedium},
-		{procedure: rpcs.VolumeServiceMoveVolumeProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: find((*Backend).findToMove)},
-		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, locks: harmless, destroys: asStated, who: writers, medium: "name", primary: (*Backend).findVolume},
-		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, locks: harmless, destroys: asStated, who: writers, medium: "name", primary: (*Backend).findVolume},
+		{procedure: rpcs.VolumeServiceSalvageVolumeProcedure, locks: atServer, destroys: asStated, who: admins, medium: "name", primary: f.findMedium},
+		{procedure: rpcs.VolumeServiceMoveVolumeProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: find(f.findToMove)},
+		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, locks: harmless, destroys: asStated, who: writers, medium: "name", primary: f.findVolume},
+		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, locks: harmless, destroys: asStated, who: writers, medium: "name", primary: f.findVolume},
 		{procedure: rpcs.VolumeServiceFreezeVolumeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name"}, // It waits, so it relays itself (freeze.go).
-		{procedure: rpcs.VolumeServiceThawVolumeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VolumeServiceThawVolumeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.VolumeServiceWatchFreezeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name"}, // It relays itself, as FreezeVolume does.
 		{procedure: rpcs.VolumeServiceFailWritersProcedure, locks: harmless, destroys: asStated, who: admins},
-		{procedure: rpcs.VolumeServiceLogRecordProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VolumeServiceLogRecordProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: f.findMedium},
 
-		{procedure: rpcs.VersionServiceCreateVersionProcedure, locks: harmless, destroys: nothing, who: writers, medium: "media", rule: rule(rights.createVersion)}, // It may involve several primaries (groups.go).
+		{procedure: rpcs.VersionServiceCreateVersionProcedure, locks: harmless, destroys: nothing, who: writers, medium: "media", rule: rule(rights.createVersion)}, // It may involve several primaries (manage/groups.go).
 		{procedure: rpcs.VersionServiceHoldGroupProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.VersionServiceSettleGroupProcedure, locks: harmless, destroys: nothing, who: admins},
-		{procedure: rpcs.VersionServiceListVersionsProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: find((*Backend).findWithVersions)},
-		{procedure: rpcs.VersionServiceUpdateVersionProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", rule: rule(rights.updateVersion), primary: find((*Backend).findToUpdateVersion)},
-		{procedure: rpcs.VersionServiceDeleteVersionProcedure, locks: refused, destroys: loses((*Backend).referencesLoss), who: owner, medium: "name", primary: find((*Backend).findToDeleteVersion)},
-		{procedure: rpcs.VersionServiceReleaseVersionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMediumOrVersion},
-		{procedure: rpcs.VersionServiceRestoreVersionProcedure, locks: harmless, destroys: loses((*Backend).restoreLoss), who: owner, medium: "name", primary: (*Backend).findVersion},
-		{procedure: rpcs.VersionServiceCloneVersionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "source", rule: rule(rights.cloneVersion), primary: find((*Backend).findToClone)},
-		{procedure: rpcs.VersionServiceFlattenProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VersionServiceListVersionsProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: find(f.findWithVersions)},
+		{procedure: rpcs.VersionServiceUpdateVersionProcedure, locks: refused, destroys: nothing, who: owner, medium: "name", rule: rule(rights.updateVersion), primary: find(f.findToUpdateVersion)},
+		{procedure: rpcs.VersionServiceDeleteVersionProcedure, locks: refused, destroys: loses(versions.referencesLoss), who: owner, medium: "name", primary: find(f.findToDeleteVersion)},
+		{procedure: rpcs.VersionServiceReleaseVersionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMediumOrVersion},
+		{procedure: rpcs.VersionServiceRestoreVersionProcedure, locks: harmless, destroys: loses(versions.restoreLoss), who: owner, medium: "name", primary: f.findVersion},
+		{procedure: rpcs.VersionServiceCloneVersionProcedure, locks: harmless, destroys: nothing, who: owner, medium: "source", rule: rule(rights.cloneVersion), primary: find(f.findToClone)},
+		{procedure: rpcs.VersionServiceFlattenProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.VersionServiceListChildrenProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name"},
 		{procedure: rpcs.VersionServiceDiffProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name"}, // It relays its stream itself.
-		{procedure: rpcs.VersionServiceSetScheduleProcedure, locks: harmless, destroys: loses((*Backend).scheduleLoss), who: owner, medium: "name", rule: rule(rights.setSchedule)},
-		{procedure: rpcs.VersionServiceBeginImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "name", primary: find((*Backend).findToImport)},
-		{procedure: rpcs.VersionServiceCommitImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "medium", primary: find((*Backend).findToCommit)},
-		{procedure: rpcs.VersionServiceAbortImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "medium", primary: (*Backend).findVolume},
-		{procedure: rpcs.VersionServiceKeepImportProcedure, locks: harmless, destroys: nothing, who: owner, medium: "medium", primary: (*Backend).findVolume},
+		{procedure: rpcs.VersionServiceSetScheduleProcedure, locks: harmless, destroys: loses(versions.scheduleLoss), who: owner, medium: "name", rule: rule(rights.setSchedule)},
+		{procedure: rpcs.VersionServiceBeginImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "name", primary: find(f.findToImport)},
+		{procedure: rpcs.VersionServiceCommitImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "medium", primary: find(f.findToCommit)},
+		{procedure: rpcs.VersionServiceAbortImportProcedure, locks: harmless, destroys: asStated, who: owner, medium: "medium", primary: f.findVolume},
+		{procedure: rpcs.VersionServiceKeepImportProcedure, locks: harmless, destroys: nothing, who: owner, medium: "medium", primary: f.findVolume},
 
 		{procedure: rpcs.NamespaceServiceMakeDirectoryProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.makeDirectory)},
 		{procedure: rpcs.NamespaceServiceRemoveDirectoryProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.removeDirectory)},
 		{procedure: rpcs.NamespaceServiceListDirectoryProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.listDirectory)},
 		{procedure: rpcs.NamespaceServiceGetEntryProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.getEntry)},
-		{procedure: rpcs.NamespaceServiceRenameProcedure, locks: harmless, destroys: asStated, who: owner, medium: "from", rule: rule(rights.rename), primary: (*Backend).findMedium},
+		{procedure: rpcs.NamespaceServiceRenameProcedure, locks: harmless, destroys: asStated, who: owner, medium: "from", rule: rule(rights.rename), primary: f.findMedium},
 		{procedure: rpcs.NamespaceServiceChangeOwnerProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.NamespaceServiceSetGrantProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.setGrant)},
 		{procedure: rpcs.NamespaceServiceListGrantsProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.listGrants)},
 		{procedure: rpcs.NamespaceServiceSetPropertiesProcedure, locks: harmless, destroys: nothing, who: owner, medium: "path"},
-		{procedure: rpcs.NamespaceServiceSetLimitsProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", rule: rule(rights.setLimits), primary: (*Backend).findVolume},
-		{procedure: rpcs.NamespaceServiceSetQuotaProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.NamespaceServiceSetLimitsProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", rule: rule(rights.setLimits), primary: f.findVolume},
+		{procedure: rpcs.NamespaceServiceSetQuotaProcedure, locks: harmless, destroys: nothing, who: admins, medium: "name", primary: f.findMedium},
 
-		{procedure: rpcs.TrashServiceMoveToTrashProcedure, locks: harmless, destroys: asStated, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.TrashServiceMoveToTrashProcedure, locks: harmless, destroys: asStated, who: owner, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.TrashServiceListTrashProcedure, locks: harmless, destroys: nothing, who: users},
-		{procedure: rpcs.TrashServiceRestoreTrashProcedure, locks: harmless, destroys: nothing, who: users, medium: "path", rule: rule(rights.restoreTrash), primary: find((*Backend).findToRestore)},
+		{procedure: rpcs.TrashServiceRestoreTrashProcedure, locks: harmless, destroys: nothing, who: users, medium: "path", rule: rule(rights.restoreTrash), primary: find(f.findToRestore)},
 		{procedure: rpcs.TrashServicePurgeTrashProcedure, locks: refused, destroys: asStated, who: users, rule: rule(rights.purgeTrash)},
 
 		{procedure: rpcs.UserServiceCreateUserProcedure, locks: harmless, destroys: nothing, who: admins},
@@ -181,11 +184,11 @@ func allRPCs() []rpc {
 		{procedure: rpcs.RemoteServiceRemoveRemoteProcedure, locks: harmless, destroys: asStated, who: admins},
 		{procedure: rpcs.RemoteServiceCopyToRemoteProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.RemoteServiceListExpiringCopiesProcedure, locks: harmless, destroys: nothing, who: admins},
-		{procedure: rpcs.RemoteServiceSetRemoteRuleProcedure, locks: harmless, destroys: loses((*Backend).ruleLoss), who: admins},
-		{procedure: rpcs.RemoteServiceUpdateRemoteRuleProcedure, locks: harmless, destroys: loses((*Backend).rulePauseLoss), who: admins},
-		{procedure: rpcs.RemoteServiceRemoveRemoteRuleProcedure, locks: harmless, destroys: loses((*Backend).ruleRemovalLoss), who: admins},
+		{procedure: rpcs.RemoteServiceSetRemoteRuleProcedure, locks: harmless, destroys: loses(remotes.ruleLoss), who: admins},
+		{procedure: rpcs.RemoteServiceUpdateRemoteRuleProcedure, locks: harmless, destroys: loses(remotes.rulePauseLoss), who: admins},
+		{procedure: rpcs.RemoteServiceRemoveRemoteRuleProcedure, locks: harmless, destroys: loses(remotes.ruleRemovalLoss), who: admins},
 		{procedure: rpcs.RemoteServiceListRemoteRulesProcedure, locks: harmless, destroys: nothing, who: admins},
-		{procedure: rpcs.RemoteServiceSetRemoteScheduleProcedure, locks: harmless, destroys: loses((*Backend).remoteScheduleLoss), who: admins},
+		{procedure: rpcs.RemoteServiceSetRemoteScheduleProcedure, locks: harmless, destroys: loses(remotes.remoteScheduleLoss), who: admins},
 		{procedure: rpcs.RemoteServiceListCopiesProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.RemoteServiceVerifyRemoteProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.RemoteServiceRestoreFromRemoteProcedure, locks: harmless, destroys: nothing, who: admins},
@@ -198,23 +201,23 @@ func allRPCs() []rpc {
 		{procedure: rpcs.InsightServiceGetHistoryProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
 		{procedure: rpcs.InsightServiceGetHistorySamplesProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.InsightServiceGetCapacityProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
-		{procedure: rpcs.InsightServiceGetMediumHealthProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.InsightServiceGetMediumHealthProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.InsightServiceGetPermissionsProcedure, locks: harmless, destroys: nothing, who: users},              // It skips other users' media.
 		{procedure: rpcs.InsightServiceListClientsProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name"}, // It asks all servers.
-		{procedure: rpcs.InsightServiceListKeysProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: (*Backend).findDatabase},
-		{procedure: rpcs.InsightServiceGetKeyProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: (*Backend).findDatabase},
+		{procedure: rpcs.InsightServiceListKeysProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: f.findDatabase},
+		{procedure: rpcs.InsightServiceGetKeyProcedure, locks: harmless, destroys: nothing, who: readers, medium: "name", primary: f.findDatabase},
 
 		{procedure: rpcs.EncryptionServiceGetEncryptionProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.EncryptionServiceRotateKeyProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.EncryptionServiceReloadKeysProcedure, locks: harmless, destroys: nothing, who: admins},
-		{procedure: rpcs.EncryptionServiceEncryptVolumeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.EncryptionServiceEncryptVolumeProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMedium},
 
 		{procedure: rpcs.S3ServiceCreateAccessKeyProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.createAccessKey)},
 		{procedure: rpcs.S3ServiceListAccessKeysProcedure, locks: harmless, destroys: nothing, who: users},
 		{procedure: rpcs.S3ServiceRevokeAccessKeyProcedure, locks: harmless, destroys: nothing, who: users, rule: rule(rights.revokeAccessKey)},
 		{procedure: rpcs.S3ServiceGetBucketRulesProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name"},
-		{procedure: rpcs.S3ServiceListExpiringObjectsProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: (*Backend).findMedium},
-		{procedure: rpcs.S3ServiceSetBucketRulesProcedure, locks: harmless, destroys: loses((*Backend).bucketRulesLoss), who: owner, medium: "name"},
+		{procedure: rpcs.S3ServiceListExpiringObjectsProcedure, locks: harmless, destroys: nothing, who: owner, medium: "name", primary: f.findMedium},
+		{procedure: rpcs.S3ServiceSetBucketRulesProcedure, locks: harmless, destroys: loses(buckets.bucketRulesLoss), who: owner, medium: "name"},
 
 		{procedure: rpcs.DemoServiceInjectProcedure, locks: atServer, destroys: asStated, who: admins},
 		{procedure: rpcs.DemoServiceAddNodeProcedure, locks: harmless, destroys: nothing, who: admins},
@@ -226,26 +229,33 @@ func rule[Q any](fn func(rights, context.Context, *Q) error) func(rights, contex
 	return func(r rights, ctx context.Context, q any) error { return fn(r, ctx, q.(*Q)) }
 }
 
-func find[Q any](fn func(*Backend, context.Context, string, *Q) (catalog.Medium, error)) func(*Backend, context.Context, string, any) (catalog.Medium, error) {
-	return func(b *Backend, ctx context.Context, name string, q any) (catalog.Medium, error) {
-		return fn(b, ctx, name, q.(*Q))
+func find[Q any](fn func(context.Context, string, *Q) (catalog.Medium, error)) func(context.Context, string, any) (catalog.Medium, error) {
+	return func(ctx context.Context, name string, q any) (catalog.Medium, error) {
+		return fn(ctx, name, q.(*Q))
 	}
 }
 
-func (b *Backend) findMedium(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	return naming.Find(ctx, b.cat, name)
+// finder has the functions of the column primary.
+type finder struct {
+	cat      *catalog.Catalog
+	router   *route.Router
+	policies *manage.Policies
 }
 
-func (b *Backend) findVolume(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	return naming.FindVolume(ctx, b.cat, name)
+func (f *finder) findMedium(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	return naming.Find(ctx, f.cat, name)
 }
 
-func (b *Backend) findMediumOrVersion(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+func (f *finder) findVolume(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	return naming.FindVolume(ctx, f.cat, name)
+}
+
+func (f *finder) findMediumOrVersion(ctx context.Context, name string, _ any) (catalog.Medium, error) {
 	name, _, err := naming.SplitSpec(name)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return naming.Find(ctx, b.cat, name)
+	return naming.Find(ctx, f.cat, name)
 }
 
 func unlessOpening(q any) bool { return !q.(*atollv1.GetVolumeRequest).Open }
@@ -308,4 +318,42 @@ func (t rpcTable) of(request any) (*rpc, error) {
 		}
 	}
 	return nil, fmt.Errorf("no permissions are declared for a %T: %w", request, atoll.ErrDenied)
+}
+
+// lossFunc returns what a request would destroy, now or through a background job, or nil. It is the column "destroys"
+// of the table in rpcs.go. A call with a loss needs a confirmation.
+type lossFunc func(ctx context.Context, request any) (*api.Loss, error)
+
+// nothing is for a call that deletes no version, copy or contents, shortens no lock, and changes no medium under a
+// client that writes to it.
+func nothing(context.Context, any) (*api.Loss, error) { return nil, nil }
+
+// asStated is for a call that destroys only what its name or a field of its request asks for.
+func asStated(context.Context, any) (*api.Loss, error) { return nil, nil }
+
+// loses adapts a function of one type of request to the table.
+func loses[Q any](fn func(context.Context, *Q) (*api.Loss, error)) lossFunc {
+	return func(ctx context.Context, q any) (*api.Loss, error) { return fn(ctx, q.(*Q)) }
+}
+
+// LossOf implements api.Rights.
+func (gate *Gate) LossOf(ctx context.Context, request any) (*api.Loss, error) {
+	row, err := gate.rpcs.of(request)
+	if err != nil || row.destroys == nil { // A test fails for such a row.
+		return nil, err
+	}
+	return row.destroys(ctx, request)
+}
+
+// target finds where a call runs, for route.AtPrimary.
+func (t rpcTable) target(ctx context.Context, request any) (route.Target, error) {
+	row, err := t.of(request)
+	if err != nil {
+		return route.Target{}, err
+	}
+	if row.primary == nil {
+		return route.Target{}, fmt.Errorf("%s is not declared to run at a primary: %w", row.procedure, atoll.ErrUnsupported)
+	}
+	rec, err := row.primary(ctx, row.names(request)[0], request)
+	return route.Target{Medium: rec, Procedure: row.procedure, Anywhere: row.anywhere != nil && row.anywhere(request)}, err
 }

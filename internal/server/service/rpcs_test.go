@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"reflect"
 	"slices"
@@ -20,9 +21,12 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
+// rowsOnly returns the table's rows. Their functions must not be called.
+func rowsOnly() []rpc { return allRPCs(nil, nil, nil, nil, nil) }
+
 // Every procedure has exactly one row, which fits its request.
 func TestEveryRPCHasARow(t *testing.T) {
-	rows, all := allRPCs(), procedures()
+	rows, all := rowsOnly(), procedures()
 	if len(rows) != len(all) {
 		t.Errorf("%d rows for %d procedures", len(rows), len(all))
 	}
@@ -61,45 +65,51 @@ func newRequest(t *testing.T, name protoreflect.FullName) proto.Message {
 
 func TestRPCWithoutARowIsRefused(t *testing.T) {
 	root := api.Caller{Name: catalog.Root, Root: true}
-	b := &Backend{rpcs: newRPCTable(slices.DeleteFunc(allRPCs(), func(r rpc) bool {
+	a := New(Options{})
+	maps.Copy(a.Gate.rpcs, newRPCTable(slices.DeleteFunc(rowsOnly(), func(r rpc) bool {
 		return r.procedure == atollv1connect.VersionServiceFlattenProcedure
-	}))}
-	if err := b.Authorize(t.Context(), root, &atollv1.RenameRequest{}); err != nil {
+	})))
+	if err := a.Gate.Authorize(t.Context(), root, &atollv1.RenameRequest{}); err != nil {
 		t.Errorf("with a row: %v", err)
 	}
-	if err := b.Authorize(t.Context(), root, &atollv1.FlattenRequest{}); !errors.Is(err, atoll.ErrDenied) {
+	if err := a.Gate.Authorize(t.Context(), root, &atollv1.FlattenRequest{}); !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("through the API: %v", err)
 	}
-	if _, err := b.Flatten(t.Context(), &atollv1.FlattenRequest{}); !errors.Is(err, atoll.ErrDenied) {
+	if _, err := a.Versions.Flatten(t.Context(), &atollv1.FlattenRequest{}); !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("within the process: %v", err)
 	}
 }
 
-// The method of each row with a primary goes through atPrimary, with the name in the row's field.
+// The method of each row with a primary goes through route.AtPrimary, with the name in the row's field.
 func TestRowsAreForwarded(t *testing.T) {
-	ctx, b := t.Context(), &Backend{rpcs: newRPCTable(allRPCs())}
-	for name, row := range b.rpcs {
+	ctx, a := t.Context(), New(Options{})
+	for name, row := range a.Gate.rpcs {
 		if row == nil || row.primary == nil {
 			continue
 		}
-		row.primary = func(_ *Backend, _ context.Context, name string, _ any) (catalog.Medium, error) {
+		row.primary = func(_ context.Context, name string, _ any) (catalog.Medium, error) {
 			return catalog.Medium{}, fmt.Errorf("%s looks for %s", row.procedure, name)
 		}
-		var err error
-		switch method := path.Base(row.procedure); method {
-		case "GetVolume":
-			_, err = b.Volume(ctx, "disk", false)
-		case "ResizeVolume":
-			_, err = b.ResizeVolume(ctx, "disk", 0, false)
-		default:
-			request := newRequest(t, name)
-			m := request.ProtoReflect()
-			m.Set(m.Descriptor().Fields().ByName(row.medium), protoreflect.ValueOfString("disk"))
-			out := reflect.ValueOf(b).MethodByName(method).Call([]reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(request)})
-			err, _ = out[1].Interface().(error)
-		}
+		request := newRequest(t, name)
+		m := request.ProtoReflect()
+		m.Set(m.Descriptor().Fields().ByName(row.medium), protoreflect.ValueOfString("disk"))
+		out := handlerOf(t, a, path.Base(row.procedure)).Call([]reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(request)})
+		err, _ := out[1].Interface().(error)
 		if want := row.procedure + " looks for disk"; err == nil || err.Error() != want {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
+}
+
+// handlerOf returns the method that serves a call.
+func handlerOf(t *testing.T, a *API, call string) reflect.Value {
+	t.Helper()
+	services := reflect.ValueOf(a.Services)
+	for i := range services.NumField() {
+		if _, has := services.Field(i).Type().MethodByName(call); has {
+			return services.Field(i).Elem().MethodByName(call)
+		}
+	}
+	t.Fatalf("no service has the call %s", call)
+	return reflect.Value{}
 }

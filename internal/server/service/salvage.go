@@ -13,46 +13,44 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 // This file has the calls for a medium whose current state is mediaset.Unopenable. The argument
 // cause is the error of opening it.
 
-// SalvageVolume implements api.Backend.
-func (b *Backend) SalvageVolume(ctx context.Context, r *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
-	return atPrimary(ctx, b, r, b.salvageVolumeHere)
-}
-
-// salvageVolumeHere is SalvageVolume at the primary.
-func (b *Backend) salvageVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
-	cause := b.tryOpen(ctx, rec)
-	if cause == nil {
-		return b.salvageOpen(ctx, rec, r.DryRun)
-	}
-	if !mediaset.Unopenable(cause) || mediaset.Receiving(rec) {
-		return nil, cause
-	}
-	loss, err := b.volumes.Salvage(ctx, rec, r.DryRun)
-	if err != nil {
-		return nil, naming.Named(err, rec)
-	}
-	out := &atollv1.SalvageVolumeResponse{Losses: describeLoss(loss)}
-	if r.DryRun { // It does not read the map.
-		out.Losses = append(out.Losses, "all writes since its last checkpoint, but only if they changed a damaged part of its map")
+func (svc *volumeService) SalvageVolume(ctx context.Context, r *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
+	return route.AtPrimary(ctx, svc.calls, r, func(rec catalog.Medium) (*atollv1.SalvageVolumeResponse, error) {
+		cause := tryOpen(ctx, svc.media, rec)
+		if cause == nil {
+			return svc.salvageOpen(ctx, rec, r.DryRun)
+		}
+		if !mediaset.Unopenable(cause) || mediaset.Receiving(rec) {
+			return nil, cause
+		}
+		loss, err := svc.media.Salvage(ctx, rec, r.DryRun)
+		if err != nil {
+			return nil, naming.Named(err, rec)
+		}
+		out := &atollv1.SalvageVolumeResponse{Losses: describeLoss(loss)}
+		if r.DryRun { // It does not read the map.
+			out.Losses = append(out.Losses, "all writes since its last checkpoint, but only if they changed a damaged part of its map")
+			return out, nil
+		}
+		noteLoss(ctx, svc.note, rec, out.Losses)
+		if err := tryOpen(ctx, svc.media, rec); err != nil {
+			out.OpenError = err.Error()
+		}
 		return out, nil
-	}
-	b.noteLoss(ctx, rec, out.Losses)
-	if err := b.tryOpen(ctx, rec); err != nil {
-		out.OpenError = err.Error()
-	}
-	return out, nil
+	})
 }
 
 // salvageOpen is SalvageVolume for a medium that opens.
-func (b *Backend) salvageOpen(ctx context.Context, rec catalog.Medium, dryRun bool) (*atollv1.SalvageVolumeResponse, error) {
-	o, err := b.volumes.Acquire(ctx, rec)
+func (svc *volumeService) salvageOpen(ctx context.Context, rec catalog.Medium, dryRun bool) (*atollv1.SalvageVolumeResponse, error) {
+	o, err := svc.media.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
@@ -67,14 +65,14 @@ func (b *Backend) salvageOpen(ctx context.Context, rec catalog.Medium, dryRun bo
 	}
 	out := &atollv1.SalvageVolumeResponse{Losses: describeLoss(loss)}
 	if !dryRun {
-		b.noteLoss(ctx, rec, out.Losses)
+		noteLoss(ctx, svc.note, rec, out.Losses)
 	}
 	return out, nil
 }
 
 // tryOpen opens a medium, which also tells status whether that works.
-func (b *Backend) tryOpen(ctx context.Context, rec catalog.Medium) error {
-	o, err := b.volumes.Acquire(ctx, rec)
+func tryOpen(ctx context.Context, media *mediaset.Set, rec catalog.Medium) error {
+	o, err := media.Acquire(ctx, rec)
 	if err == nil {
 		o.Release()
 	}
@@ -101,9 +99,9 @@ func describeLoss(loss medium.Loss) (lines []string) {
 	return lines
 }
 
-func (b *Backend) noteLoss(ctx context.Context, rec catalog.Medium, losses []string) {
+func noteLoss(ctx context.Context, note func(context.Context, catalog.Event), rec catalog.Medium, losses []string) {
 	if len(losses) > 0 {
-		b.note(ctx, catalog.Event{Kind: "medium", Level: "warn", Text: "salvaged without " + strings.Join(losses, "; "), Object: rec.Name, MediumKind: rec.Kind})
+		note(ctx, catalog.Event{Kind: "medium", Level: "warn", Text: "salvaged without " + strings.Join(losses, "; "), Object: rec.Name, MediumKind: rec.Kind})
 	}
 }
 
@@ -116,22 +114,13 @@ func versionError(err, cause error) error {
 	return err
 }
 
-// listUnopenable is ListVersions from the manifest alone.
-func (b *Backend) listUnopenable(ctx context.Context, rec catalog.Medium, r *atollv1.ListVersionsRequest, cause error) (*atollv1.ListVersionsResponse, error) {
-	st, err := medium.ReadState(ctx, b.volumes.MediumOptions(), rec.ID)
-	if err != nil {
-		return nil, cause
-	}
-	return b.listVersions(ctx, rec, st, r.All, nil)
-}
-
 // cloneUnopenable clones a version without opening its medium.
-func (b *Backend) cloneUnopenable(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec, r *atollv1.CloneVersionRequest, cause error) (catalog.Medium, error) {
+func (svc *versionService) cloneUnopenable(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec, r *atollv1.CloneVersionRequest, cause error) (catalog.Medium, error) {
 	m, err := newClone(rec, rec, r)
 	if err != nil {
 		return m, err
 	}
-	view, err := medium.OpenView(ctx, b.volumes.MediumOptions(), rec.ID, spec)
+	view, err := medium.OpenView(ctx, svc.media.MediumOptions(), rec.ID, spec)
 	if err != nil {
 		return m, versionError(err, cause)
 	}
@@ -140,8 +129,8 @@ func (b *Backend) cloneUnopenable(ctx context.Context, rec catalog.Medium, spec 
 }
 
 // diffUnopenable is Diff between versions, without opening their medium.
-func (b *Backend) diffUnopenable(ctx context.Context, rec catalog.Medium, from, to medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error, cause error) error {
-	view, _, err := b.volumes.OpenView(ctx, rec, to.String())
+func (svc *versionService) diffUnopenable(ctx context.Context, rec catalog.Medium, from, to medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error, cause error) error {
+	view, _, err := svc.media.OpenView(ctx, rec, to.String())
 	if err != nil {
 		return versionError(err, cause)
 	}
@@ -151,11 +140,11 @@ func (b *Backend) diffUnopenable(ctx context.Context, rec catalog.Medium, from, 
 }
 
 // restoreUnopenable is RestoreVersion. It changes nothing unless the version opens.
-func (b *Backend) restoreUnopenable(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec, save bool, cause error) (*atollv1.RestoreVersionResponse, error) {
+func (svc *versionService) restoreUnopenable(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec, save bool, cause error) (*atollv1.RestoreVersionResponse, error) {
 	if err := errors.Join(mediaset.RefuseReceiving(rec), export.RequireDetached(rec)); err != nil {
 		return nil, err
 	}
-	view, v, err := b.volumes.OpenView(ctx, rec, spec.String())
+	view, v, err := svc.media.OpenView(ctx, rec, spec.String())
 	if err != nil {
 		return nil, versionError(err, cause)
 	}
@@ -164,34 +153,34 @@ func (b *Backend) restoreUnopenable(ctx context.Context, rec catalog.Medium, spe
 		return nil, err
 	}
 	if !save { // The restore then does not wait for replicas that are down.
-		if err := b.guardMedium(ctx, "RestoreVersion that discards a damaged state", rec); err != nil {
+		if err := svc.guardMedium(ctx, "RestoreVersion that discards a damaged state", rec); err != nil {
 			return nil, err
 		}
 	}
-	blocked, err := b.blockUnknownACLs(ctx, rec)
+	blocked, err := svc.blockUnknownACLs(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
-	done, err := b.volumes.RestoreUnopenable(ctx, rec, v.Number, undoVersion(rec, v, save))
+	done, err := svc.media.RestoreUnopenable(ctx, rec, v.Number, undoVersion(rec, v, save))
 	if err != nil {
 		return nil, naming.Named(err, rec)
 	}
-	out := &atollv1.RestoreVersionResponse{Version: b.versionMessage(rec, done.State, v, nil), Losses: append(describeLoss(done.Loss), blocked...)}
+	out := &atollv1.RestoreVersionResponse{Version: manage.VersionMessage(svc.cat, rec, done.State, v, nil), Losses: append(describeLoss(done.Loss), blocked...)}
 	if save {
-		out.Saved = b.versionMessage(rec, done.State, done.Saved, nil)
+		out.Saved = manage.VersionMessage(svc.cat, rec, done.State, done.Saved, nil)
 	}
-	b.noteLoss(ctx, rec, out.Losses)
-	_ = b.tryOpen(ctx, rec) // The restore is durable, and the next user tries again.
+	noteLoss(ctx, svc.note, rec, out.Losses)
+	_ = tryOpen(ctx, svc.media, rec) // The restore is durable, and the next user tries again.
 	return out, nil
 }
 
 // checkVersionOpens returns ErrCorrupt if the file system or database in a version is too damaged to open.
 // A restore finds that too, but only after it has evicted the clients.
-func (b *Backend) checkVersionOpens(ctx context.Context, rec catalog.Medium, v medium.Version) error {
+func (svc *versionService) checkVersionOpens(ctx context.Context, rec catalog.Medium, v medium.Version) error {
 	if rec.Kind == catalog.KindVolume {
 		return nil
 	}
-	view, _, err := b.volumes.OpenView(ctx, rec, strconv.FormatUint(v.Number, 10))
+	view, _, err := svc.media.OpenView(ctx, rec, strconv.FormatUint(v.Number, 10))
 	if err == nil {
 		view.Release()
 	}
@@ -203,8 +192,8 @@ func (b *Backend) checkVersionOpens(ctx context.Context, rec catalog.Medium, v m
 }
 
 // fenceUnopenable removes attachments from the record. The medium has no connections that would have to end.
-func (b *Backend) fenceUnopenable(ctx context.Context, rec catalog.Medium, id atoll.UUID) (fenced []export.Attachment, err error) {
-	_, err = b.update(ctx, rec.ID, func(m *catalog.Medium) error {
+func (svc *volumeService) fenceUnopenable(ctx context.Context, rec catalog.Medium, id atoll.UUID) (fenced []export.Attachment, err error) {
+	_, err = svc.records.Update(ctx, rec.ID, func(m *catalog.Medium) error {
 		fenced = export.RemoveAttachments(m, id)
 		return nil
 	})

@@ -17,31 +17,31 @@ import (
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
-// Status implements api.Backend. Without a quorum it answers within seconds with what this
+// GetStatus answers without a quorum too, within seconds with what this
 // server last knew, and with which servers answer now.
-func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error) {
+func (svc *clusterService) GetStatus(ctx context.Context, _ *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	var out *atollv1.GetStatusResponse
 	var rising, minReplicas int
 	var media *controller.MediaCount
 	var voters []string
-	ok, err := b.monitor.WithSession(ctx, func(ctx context.Context) (err error) {
+	ok, err := svc.monitor.WithSession(ctx, func(ctx context.Context) (err error) {
 		out, media = &atollv1.GetStatusResponse{}, nil
-		if rising, minReplicas, err = b.countMedia(ctx, out); err != nil {
+		if rising, minReplicas, err = svc.countMedia(ctx, out); err != nil {
 			return err
 		}
-		voters = b.knownVoters(ctx)
-		if b.monitor.Health().Grade != controller.Healthy {
-			media, err = b.countAffected(ctx)
+		voters = svc.knownVoters(ctx)
+		if svc.monitor.Health().Grade != controller.Healthy {
+			media, err = svc.describer.countAffected(ctx)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	st, h := b.monitor.Judge()
+	st, h := svc.monitor.Judge()
 	if !ok {
 		out, media = &atollv1.GetStatusResponse{Stale: true}, nil
-		h = controller.Summarize(append(b.monitor.NoQuorum(), h.Problems...))
+		h = controller.Summarize(append(svc.monitor.NoQuorum(), h.Problems...))
 	} else if rising > 0 { // This covers the time between a node's joining and the leader's audit.
 		h = controller.Summarize(append(h.Problems, catalog.Problem{
 			Code: "replicas-missing", Severity: catalog.SeverityDegraded,
@@ -56,20 +56,20 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 	out.Causes = health.CauseMessages(controller.Causes(st, h.Problems, media))
 	out.Durability, out.Availability = controller.Durability(st, h.Problems), controller.Availability(st, h.Problems, voters, media, minReplicas)
 	if out.Stale {
-		st = b.withSilentNodes(st)
+		st = svc.withSilentNodes(st)
 	}
-	b.describeCluster(st, out)
+	svc.describeCluster(st, out)
 	out.ServersTotal = int32(len(out.Processes) + controller.ServersDown(st, h.Problems))
 	return out, nil
 }
 
 // withSilentNodes returns a state in which the nodes of servers that fail this server's probes are silent.
 // Without a quorum no lease ends, so the catalog shows dead servers as running.
-func (b *Backend) withSilentNodes(st *catalog.State) *catalog.State {
+func (svc *clusterService) withSilentNodes(st *catalog.State) *catalog.State {
 	now := *st
 	now.Nodes = maps.Clone(st.Nodes)
 	for id, n := range now.Nodes {
-		if answers, known := b.router.Reachable(st.Processes[n.Process]); n.Up && known && !answers {
+		if answers, known := svc.router.Reachable(st.Processes[n.Process]); n.Up && known && !answers {
 			n.Report.Silent = true
 			now.Nodes[id] = n
 		}
@@ -81,12 +81,12 @@ func (b *Backend) withSilentNodes(st *catalog.State) *catalog.State {
 const votersWait = time.Second
 
 // knownVoters returns the voters in a list that is nil only if they are not known.
-func (b *Backend) knownVoters(ctx context.Context) []string {
+func (svc *clusterService) knownVoters(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, votersWait)
 	defer cancel()
-	voters, err := b.opts.Voters(ctx)
+	voters, err := svc.membership.Voters(ctx)
 	if err != nil {
-		b.log.Debug("controllers not listed", "err", err)
+		svc.log.Debug("controllers not listed", "err", err)
 		return nil
 	}
 	return append([]string{}, voters...)
@@ -94,13 +94,13 @@ func (b *Backend) knownVoters(ctx context.Context) []string {
 
 // countMedia fills in the figures that require reading the catalog, and returns how many media are due
 // for more replicas, and the highest minimum of replicas that any has.
-func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising, minReplicas int, err error) {
-	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
-	out.Encryption = b.describeEncryption(st)
+func (svc *clusterService) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising, minReplicas int, err error) {
+	st, count, usual := svc.cat.State(), map[catalog.MediumKind]int32{}, svc.policies.DefaultReplicas()
+	out.Encryption = describeEncryption(st)
 	out.Unprotected = newUnprotected(st)
 	var locked []catalog.Medium
-	now := b.cat.Clock().Read()
-	err = b.cat.EachMedium(ctx, "", func(r catalog.Medium) {
+	now := svc.cat.Clock().Read()
+	err = svc.cat.EachMedium(ctx, "", func(r catalog.Medium) {
 		if r.HoldsLocks(now) {
 			locked = append(locked, r)
 		}
@@ -121,7 +121,7 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 		return 0, 0, err
 	}
 	out.Volumes, out.FileSystems, out.Databases = count[catalog.KindVolume], count[catalog.KindFS], count[catalog.KindDB]
-	trash, err := b.cat.TrashNotes(ctx)
+	trash, err := svc.cat.TrashNotes(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -129,17 +129,17 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 		out.Trashed++
 		out.TrashBytes += t.Bytes
 	}
-	if err := b.countLocked(ctx, locked, out); err != nil {
+	if err := svc.countLocked(ctx, locked, out); err != nil {
 		return 0, 0, err
 	}
-	out.Kept, err = b.kept(ctx)
+	out.Kept, err = svc.kept(ctx)
 	return rising, minReplicas, err
 }
 
 // describeCluster fills in what this server has in memory.
-func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusResponse) {
-	out.ClusterId, out.Name, out.Version, out.Demo = st.Cluster.ID.String(), st.Cluster.Name, b.opts.Version, b.opts.Demo
-	out.Now, out.Repair, out.Scrub = timestamppb.Now(), b.repair(st), scrubbed(st)
+func (svc *clusterService) describeCluster(st *catalog.State, out *atollv1.GetStatusResponse) {
+	out.ClusterId, out.Name, out.Version, out.Demo = st.Cluster.ID.String(), st.Cluster.Name, svc.version, svc.isDemo
+	out.Now, out.Repair, out.Scrub = timestamppb.Now(), svc.repair(st), scrubbed(st)
 	out.Remotes, out.FormatLevel = remoteSummaries(st, out.Now.AsTime()), int32(st.Cluster.Level)
 	for _, n := range st.Nodes {
 		if n.State == catalog.NodeRemoved {
@@ -153,22 +153,22 @@ func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusRespo
 			out.RawFreeBytes += n.Report.Free
 		}
 	}
-	u, copies := st.SpaceUse(), int64(b.defaultReplicas())
+	u, copies := st.SpaceUse(), int64(svc.policies.DefaultReplicas())
 	out.RawTotalBytes, out.RawUsedBytes, out.RawReservedBytes, out.RawReclaimableBytes = u.Total, u.Used, u.Reserved, u.Reclaimable
 	out.RawOtherBytes = u.Other
 	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, st.UsableFree(int(copies))
-	out.Classes = b.classSpaces(st)
+	out.Classes = classSpaces(st, svc.policies.DefaultReplicas())
 	for _, p := range st.Processes {
 		out.Processes = append(out.Processes, &atollv1.Process{
 			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.APIForClients(), Nbd: p.NBD, Wire: p.Wire,
-			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.session().ID(),
+			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == svc.session().ID(),
 			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
 		last := out.Processes[len(out.Processes)-1]
 		if last.Answering {
-			last.Redis, last.S3 = b.opts.Advertised(b.opts.Redis.Addr()), b.opts.Advertised(b.opts.S3Addr())
+			last.Redis, last.S3 = svc.advertised(svc.redis.Addr()), svc.advertised(svc.s3Addr())
 		}
-		if answers, known := b.router.Reachable(p); out.Stale && known {
+		if answers, known := svc.router.Reachable(p); out.Stale && known {
 			last.Reachable = &answers
 		}
 	}

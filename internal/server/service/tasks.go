@@ -11,18 +11,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
-)
-
-// States of a task.
-const (
-	taskRunning   = "running"
-	TaskDone      = "done"
-	TaskFailed    = "failed"
-	taskCancelled = "cancelled"
 )
 
 // keptTasks is how many ended tasks are remembered.
@@ -58,11 +51,11 @@ func (t *task) finish(err error) {
 	t.mu.end, t.mu.err = time.Now(), err
 	switch {
 	case err == nil:
-		t.mu.state = TaskDone
+		t.mu.state = api.TaskDone
 	case errors.Is(err, context.Canceled):
-		t.mu.state = taskCancelled
+		t.mu.state = api.TaskCancelled
 	default:
-		t.mu.state = TaskFailed
+		t.mu.state = api.TaskFailed
 	}
 }
 
@@ -111,7 +104,7 @@ func (s *taskSet) run(prefix string, t *task, fn func(context.Context, *task) er
 	}
 	s.mu.last++
 	t.id, t.started, t.ended = prefix+"-"+strconv.Itoa(s.mu.last), time.Now(), make(chan struct{})
-	t.mu.state = taskRunning
+	t.mu.state = api.TaskRunning
 	ctx, cancel := context.WithCancel(s.ctx)
 	t.cancel = cancel
 	s.mu.all = append(s.mu.all, t)
@@ -157,18 +150,18 @@ func (s *taskSet) close() error {
 }
 
 // taskPrefix begins the ids of this process's tasks.
-func (b *Backend) taskPrefix() string { return b.session().ID().String()[:8] }
+func (svc *taskService) taskPrefix() string { return svc.session().ID().String()[:8] }
 
 // startTask opens a medium and, if admit agrees, runs work on it as a task of this server. If the medium
 // has a running task of that kind, it returns that one.
-func (b *Backend) startTask(ctx context.Context, kind string, rec catalog.Medium, admit func(*mediaset.Handle) error, work func(context.Context, *mediaset.Handle, *task) error) (*atollv1.Task, error) {
-	for _, t := range b.tasks.list() {
+func (svc *taskService) startTask(ctx context.Context, kind string, rec catalog.Medium, admit func(*mediaset.Handle) error, work func(context.Context, *mediaset.Handle, *task) error) (*atollv1.Task, error) {
+	for _, t := range svc.running.list() {
 		m := t.message()
-		if m.Kind == kind && t.medium == rec.Name && m.State == taskRunning {
+		if m.Kind == kind && t.medium == rec.Name && m.State == api.TaskRunning {
 			return m, nil
 		}
 	}
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := svc.media.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +169,7 @@ func (b *Backend) startTask(ctx context.Context, kind string, rec catalog.Medium
 		o.Release()
 		return nil, err
 	}
-	t, err := b.tasks.run(b.taskPrefix(), &task{what: kind + " " + rec.Name, kind: kind, medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
+	t, err := svc.running.run(svc.taskPrefix(), &task{what: kind + " " + rec.Name, kind: kind, medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
 		defer o.Release()
 		return work(ctx, o, t)
 	})

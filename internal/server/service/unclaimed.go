@@ -11,20 +11,20 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/primary/manage"
 	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/server/maintenance"
 )
 
-// AdoptSegments implements api.Backend.
-func (b *Backend) AdoptSegments(ctx context.Context, r *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
-	want, err := b.wantedRecord(r)
+func (svc *clusterService) AdoptSegments(ctx context.Context, r *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
+	want, err := svc.wantedRecord(r)
 	if err != nil {
 		return nil, err
 	}
-	rec, err := maintenance.Adopt(ctx, b.cat, b.volumes.MediumOptions().Nodes, want)
+	rec, err := maintenance.Adopt(ctx, svc.cat, svc.media.MediumOptions().Nodes, want)
 	if err == nil {
-		b.note(ctx, callEvent(rec.Name, rec.Kind, "adopt the unclaimed segments of medium %v", rec.ID))
-		return b.describe(rec), nil
+		svc.note(ctx, catalog.CallEvent(rec.Name, rec.Kind, "adopt the unclaimed segments of medium %v", rec.ID))
+		return svc.describer.describe(rec), nil
 	}
 	err = fmt.Errorf("adopt medium %v: %w", want.ID, err)
 	switch {
@@ -37,7 +37,7 @@ func (b *Backend) AdoptSegments(ctx context.Context, r *atollv1.AdoptSegmentsReq
 }
 
 // wantedRecord returns what a request says of the medium. It is a whole record only if the request has a kind.
-func (b *Backend) wantedRecord(r *atollv1.AdoptSegmentsRequest) (m catalog.Medium, err error) {
+func (svc *clusterService) wantedRecord(r *atollv1.AdoptSegmentsRequest) (m catalog.Medium, err error) {
 	m = catalog.Medium{Name: r.Name, Owner: catalog.Root, Size: r.SizeBytes, Created: time.Now().UTC()}
 	m.ID, err = atoll.ParseMediumID(r.Id)
 	if err == nil && r.Name != "" {
@@ -53,22 +53,21 @@ func (b *Backend) wantedRecord(r *atollv1.AdoptSegmentsRequest) (m catalog.Mediu
 	if m.Kind != catalog.KindVolume {
 		m.Size = atoll.MaxVolumeSize
 	}
-	m.Policy, err = b.redundancy("", 0)
+	m.Policy, err = svc.policies.Redundancy("", 0)
 	return m, errors.Join(err, volume.CheckSize(m.Size))
 }
 
-// DiscardSegments implements api.Backend.
-func (b *Backend) DiscardSegments(ctx context.Context, r *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
+func (svc *clusterService) DiscardSegments(ctx context.Context, r *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
 	id, err := atoll.ParseMediumID(r.Id)
 	if err != nil {
 		return nil, err
 	}
-	bytes, err := maintenance.Discard(ctx, b.cat, b.volumes.MediumOptions().Nodes, id, func(because string) error {
-		return b.requireServerMachine(ctx, "DiscardSegments", because)
+	bytes, err := maintenance.Discard(ctx, svc.cat, svc.media.MediumOptions().Nodes, id, func(because string) error {
+		return manage.RequireServerMachine(ctx, svc.note, "DiscardSegments", because)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("discard the segments of medium %v: %w", id, err)
 	}
-	b.note(ctx, callEvent(id.String(), "", "delete the unclaimed segments of medium %v permanently", id))
+	svc.note(ctx, catalog.CallEvent(id.String(), "", "delete the unclaimed segments of medium %v permanently", id))
 	return &atollv1.DiscardSegmentsResponse{Bytes: bytes}, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // A user with a directory is the credential of a program that provisions storage, such as the
@@ -17,28 +18,28 @@ import (
 
 // makeUserDirectory makes the directory of a new user, if the user is to have one. It comes before
 // the user's record, so a call that was cut short can be repeated.
-func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User, adopt bool) error {
+func (svc *userService) makeUserDirectory(ctx context.Context, u catalog.User, adopt bool) error {
 	if u.Directory == "" {
 		return nil
 	}
-	if err := errors.Join(catalog.CheckUserName(u.Name), catalog.ValidateDirectory(u.Directory), checkNotAdmin(u)); err != nil {
+	if err := errors.Join(catalog.CheckUserName(u.Name), catalog.ValidateDirectory(u.Directory), naming.CheckNotAdmin(u)); err != nil {
 		return err
 	}
-	if inMiMeiDir(u.Directory) {
-		return errReserved(u.Directory, "MiMei")
+	if naming.InMiMeiDir(u.Directory) {
+		return naming.RefuseReserved(u.Directory, "MiMei")
 	}
-	if err := b.CheckReserved(ctx, u.Directory, u.Name); err != nil {
+	if err := naming.CheckReserved(ctx, svc.cat, u.Directory, u.Name); err != nil {
 		return err
 	}
-	if _, err := b.cat.User(ctx, u.Name); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := svc.cat.User(ctx, u.Name); !errors.Is(err, atoll.ErrNotExist) {
 		return err // If the user exists, creating it says so.
 	}
 	if !adopt { // A user who will be refused must leave no directory.
-		if err := b.cat.CheckNewOwner(ctx, u); err != nil {
+		if err := svc.cat.CheckNewOwner(ctx, u); err != nil {
 			return fmt.Errorf("record user %q: %w", u.Name, err)
 		}
 	}
-	d, err := b.cat.MakeDirectory(ctx, u.Directory, u.Name, true)
+	d, err := svc.cat.MakeDirectory(ctx, u.Directory, u.Name, true)
 	if err == nil && d.Owner != u.Name {
 		return api.WithHint(fmt.Errorf("directory %q belongs to %q, not to the new user: %w", u.Directory, d.Owner, atoll.ErrInvalid),
 			fmt.Sprintf("choose another directory, or run %q first", "atoll chown "+u.Name+" "+u.Directory))
@@ -46,16 +47,9 @@ func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User, adopt b
 	return err
 }
 
-func checkNotAdmin(u catalog.User) error {
-	if u.Directory != "" && (u.Admin || u.Name == catalog.Root) {
-		return fmt.Errorf("user %q: an administrator cannot be limited to a directory: %w", u.Name, atoll.ErrInvalid)
-	}
-	return nil
-}
-
 // confined returns ErrDenied if the user has a directory and path lies outside it. kind is as for place.
 func (r rights) confined(ctx context.Context, path string, kind catalog.MediumKind) error {
-	dir, err := r.b.logins.Directory(ctx, r.user)
+	dir, err := r.gate.logins.Directory(ctx, r.user)
 	inside := strings.HasPrefix(path, dir+"/") || path == dir && kind == ""
 	if err != nil || dir == "" || inside {
 		return err
@@ -64,7 +58,7 @@ func (r rights) confined(ctx context.Context, path string, kind catalog.MediumKi
 }
 
 func (r rights) setLimits(ctx context.Context, q *atollv1.SetLimitsRequest) error {
-	dir, err := r.b.logins.Directory(ctx, r.user)
+	dir, err := r.gate.logins.Directory(ctx, r.user)
 	if err == nil && (dir == "" || !strings.HasPrefix(q.Name, dir+"/")) {
 		return onlyAdmins()
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 )
 
 // A plain NBD client that has written to a volume caches what it believes to be there, and cannot be told of a restore
@@ -25,32 +26,40 @@ import (
 // writersLeaveWait is how long a client that has just disconnected may take to be gone.
 const writersLeaveWait = time.Second
 
-func (b *Backend) restoreLoss(ctx context.Context, q *atollv1.RestoreVersionRequest) (*api.Loss, error) {
-	rec, err := b.findVersion(ctx, q.Name, q)
+// nbdWriters finds and fails the plain NBD clients of a volume, at all gateways.
+type nbdWriters struct {
+	cat     *catalog.Catalog
+	router  *route.Router
+	exports *export.Service
+	session func() *catalog.Session
+}
+
+func (svc *versionService) restoreLoss(ctx context.Context, q *atollv1.RestoreVersionRequest) (*api.Loss, error) {
+	rec, err := svc.finder.findVersion(ctx, q.Name, q)
 	if err != nil {
 		return nil, err
 	}
-	loss, err := b.writersLoss(ctx, rec)
-	return loss.And(s3.RestoreLoss(settings.BucketRules.Of(rec), "", b.cat.Clock().Now())), err
+	loss, err := svc.writers.writersLoss(ctx, rec)
+	return loss.And(s3.RestoreLoss(settings.BucketRules.Of(rec), "", svc.cat.Clock().Now())), err
 }
 
-func (b *Backend) resizeLoss(ctx context.Context, q *atollv1.ResizeVolumeRequest) (*api.Loss, error) {
+func (svc *volumeService) resizeLoss(ctx context.Context, q *atollv1.ResizeVolumeRequest) (*api.Loss, error) {
 	if _, _, staging := naming.SplitName(q.Name); !q.Shrink || staging != "" { // An import has the volume to itself.
 		return nil, nil
 	}
-	rec, err := b.findToResize(ctx, q.Name, q)
+	rec, err := svc.finder.findToResize(ctx, q.Name, q)
 	if err != nil || q.SizeBytes >= rec.Size {
 		return nil, err
 	}
-	return b.writersLoss(ctx, rec)
+	return svc.writers.writersLoss(ctx, rec)
 }
 
-func (b *Backend) writersLoss(ctx context.Context, rec catalog.Medium) (*api.Loss, error) {
+func (nw *nbdWriters) writersLoss(ctx context.Context, rec catalog.Medium) (*api.Loss, error) {
 	if rec.Kind != catalog.KindVolume || settings.Of(rec).Exclusive || len(export.Attachments(rec)) > 0 {
 		return nil, nil // Other media keep their clients coherent, and the call refuses these volumes as busy.
 	}
 	for deadline := time.Now().Add(writersLeaveWait); ; {
-		writers, _, err := b.askGateways(ctx, rec, true)
+		writers, _, err := nw.askGateways(ctx, rec, true)
 		if err != nil || len(writers) == 0 {
 			return nil, err
 		}
@@ -62,9 +71,9 @@ func (b *Backend) writersLoss(ctx context.Context, rec catalog.Medium) (*api.Los
 }
 
 // whileUnused runs fn, which replaces or cuts off a medium's data. If the call is confirmed, no earlier writer goes on.
-func (b *Backend) whileUnused(ctx context.Context, rec catalog.Medium, o *mediaset.Handle, fn func() error) error {
+func (nw *nbdWriters) whileUnused(ctx context.Context, rec catalog.Medium, o *mediaset.Handle, fn func() error) error {
 	if rec.Kind == catalog.KindVolume && api.IsConfirmed(ctx) {
-		if err := b.failWriters(ctx, rec, export.Of(o)); err != nil {
+		if err := nw.failWriters(ctx, rec, export.Of(o)); err != nil {
 			return err
 		}
 	}
@@ -73,8 +82,8 @@ func (b *Backend) whileUnused(ctx context.Context, rec catalog.Medium, o *medias
 
 // failWriters fails the volume's plain clients if one has written. It spares no writable connection, because one
 // client may have several.
-func (b *Backend) failWriters(ctx context.Context, rec catalog.Medium, v *export.Volume) error {
-	writers, silent, err := b.askGateways(ctx, rec, true)
+func (nw *nbdWriters) failWriters(ctx context.Context, rec catalog.Medium, v *export.Volume) error {
+	writers, silent, err := nw.askGateways(ctx, rec, true)
 	if err != nil || len(writers)+len(silent) == 0 {
 		return err
 	}
@@ -82,7 +91,7 @@ func (b *Backend) failWriters(ctx context.Context, rec catalog.Medium, v *export
 		return err
 	}
 	if len(writers) > 0 {
-		if _, silent, err = b.askGateways(ctx, rec, false); err != nil {
+		if _, silent, err = nw.askGateways(ctx, rec, false); err != nil {
 			return err
 		}
 	}
@@ -96,15 +105,15 @@ func (b *Backend) failWriters(ctx context.Context, rec catalog.Medium, v *export
 
 // askGateways calls FailWriters at this server and at the others that have plain clients of a volume. It returns the
 // writers in words, and the gateways that did not answer. Such a gateway counts as a writer while it has a lease.
-func (b *Backend) askGateways(ctx context.Context, rec catalog.Medium, dryRun bool) (writers []string, silent []catalog.VolumeGateway, _ error) {
-	gateways, err := b.cat.VolumeGateways(ctx, rec.ID)
+func (nw *nbdWriters) askGateways(ctx context.Context, rec catalog.Medium, dryRun bool) (writers []string, silent []catalog.VolumeGateway, _ error) {
+	gateways, err := nw.cat.VolumeGateways(ctx, rec.ID)
 	if err != nil {
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, clientsWait)
 	defer cancel()
 	q := &atollv1.FailWritersRequest{Name: rec.Name, DryRun: dryRun}
-	own, err := b.FailWriters(ctx, q)
+	own, err := nw.FailWriters(ctx, q)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,11 +121,11 @@ func (b *Backend) askGateways(ctx context.Context, rec catalog.Medium, dryRun bo
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for _, g := range gateways {
-		if g.RunsAt(b.session().Process()) {
+		if g.RunsAt(nw.session().Process()) {
 			continue
 		}
 		wg.Go(func() {
-			theirs, answered := b.askGateway(ctx, g, q)
+			theirs, answered := nw.askGateway(ctx, g, q)
 			mu.Lock()
 			defer mu.Unlock()
 			if writers = append(writers, theirs...); !answered {
@@ -129,13 +138,13 @@ func (b *Backend) askGateways(ctx context.Context, rec catalog.Medium, dryRun bo
 	return slices.Compact(writers), silent, nil
 }
 
-func (b *Backend) askGateway(ctx context.Context, g catalog.VolumeGateway, q *atollv1.FailWritersRequest) (writers []string, answered bool) {
-	for _, p := range b.cat.State().Processes {
+func (nw *nbdWriters) askGateway(ctx context.Context, g catalog.VolumeGateway, q *atollv1.FailWritersRequest) (writers []string, answered bool) {
+	for _, p := range nw.cat.State().Processes {
 		if !g.RunsAt(p) {
 			continue
 		}
 		var r *atollv1.FailWritersResponse
-		c, err := b.router.Client(p)
+		c, err := nw.router.Client(p)
 		if err == nil {
 			r, err = c.Volumes.FailWriters(api.Forwarding(ctx), q)
 		}
@@ -147,14 +156,17 @@ func (b *Backend) askGateway(ctx context.Context, g catalog.VolumeGateway, q *at
 	return nil, false
 }
 
-// FailWriters implements api.Backend.
-func (b *Backend) FailWriters(ctx context.Context, q *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
+func (nw *nbdWriters) FailWriters(ctx context.Context, q *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
 	out := &atollv1.FailWritersResponse{}
-	for _, c := range b.opts.Exports.Writers(q.Name) {
-		out.Writers = append(out.Writers, fmt.Sprintf("client %s at server %s, connected since %s UTC", c.Peer, b.session().Process().Host, c.Since.UTC().Format(time.DateTime)))
+	for _, c := range nw.exports.Writers(q.Name) {
+		out.Writers = append(out.Writers, fmt.Sprintf("client %s at server %s, connected since %s UTC", c.Peer, nw.session().Process().Host, c.Since.UTC().Format(time.DateTime)))
 	}
 	if q.DryRun {
 		return out, nil
 	}
-	return out, b.opts.Exports.FailClients(ctx, q.Name)
+	return out, nw.exports.FailClients(ctx, q.Name)
+}
+
+func (svc *volumeService) FailWriters(ctx context.Context, r *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
+	return svc.writers.FailWriters(ctx, r)
 }

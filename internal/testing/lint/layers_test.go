@@ -137,55 +137,56 @@ var layers = map[string]int{
 	"internal/primary/ingest":        13,
 	"internal/cluster/disks":         14,
 	"internal/primary/route":         14,
-	"internal/server/health":         15,
-	"internal/server/maintenance":    15,
-	"internal/backup/offsite":        15,
-	"internal/server/frontend":       15,
-	"internal/backup/mirror":         15,
-	"internal/backup/browse":         16,
-	"internal/server/service":        16,
-	"internal/server/frontend/nbd":   17,
-	"internal/server/frontend/redis": 17,
-	"internal/server/frontend/mimei": 17,
-	"internal/server/frontend/files": 17,
-	"internal/server/frontend/curve": 17,
-	"internal/server/frontend/s3":    17,
+	"internal/primary/manage":        15,
+	"internal/server/health":         16,
+	"internal/server/maintenance":    16,
+	"internal/backup/offsite":        16,
+	"internal/server/frontend":       16,
+	"internal/backup/mirror":         16,
+	"internal/backup/browse":         17,
+	"internal/server/service":        17,
+	"internal/server/frontend/nbd":   18,
+	"internal/server/frontend/redis": 18,
+	"internal/server/frontend/mimei": 18,
+	"internal/server/frontend/files": 18,
+	"internal/server/frontend/curve": 18,
+	"internal/server/frontend/s3":    18,
 
-	"internal/server": 18,
+	"internal/server": 19,
 
-	"internal/client/csi/node": 18,
+	"internal/client/csi/node": 19,
 
-	"e2e/rig": 18, // for tests and benchmarks
+	"e2e/rig": 19, // for tests and benchmarks
 
-	"bench":               19,
-	"bench/files":         19,
-	"internal/client/cli": 19,
+	"bench":               20,
+	"bench/files":         20,
+	"internal/client/cli": 20,
 
 	"internal/client/csi/driver": 9,
-	"internal/client/csi":        20,
+	"internal/client/csi":        21,
 
-	"internal/client/demo":      20,
-	"internal/client/cli/rbd":   20,
-	"internal/client/cli/curve": 20,
+	"internal/client/demo":      21,
+	"internal/client/cli/rbd":   21,
+	"internal/client/cli/curve": 21,
 
-	"cmd/atoll": 21,
+	"cmd/atoll": 22,
 
-	"internal/testing/sim/cluster": 22,
+	"internal/testing/sim/cluster": 23,
 
-	"e2e":          22, // tests only
-	"e2e/chaos":    22,
-	"e2e/curve":    22,
-	"e2e/dist":     22,
-	"e2e/gateways": 22,
-	"e2e/guest":    22,
-	"e2e/manual":   22,
-	"e2e/proxmox":  22,
-	"e2e/rbd":      22,
-	"e2e/shares":   22,
+	"e2e":          23, // tests only
+	"e2e/chaos":    23,
+	"e2e/curve":    23,
+	"e2e/dist":     23,
+	"e2e/gateways": 23,
+	"e2e/guest":    23,
+	"e2e/manual":   23,
+	"e2e/proxmox":  23,
+	"e2e/rbd":      23,
+	"e2e/shares":   23,
 
 	"internal/client/csi/credential": 8,
 
-	"e2e/kubernetes": 22,
+	"e2e/kubernetes": 23,
 }
 
 // foreign says which package may import a large dependency: each foreign thing

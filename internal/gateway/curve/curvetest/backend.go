@@ -125,7 +125,7 @@ func (b *Backend) Forget() {
 	clear(b.tasks)
 }
 
-// MakeDirectory implements api.Names.
+// MakeDirectory implements NamespaceService.
 func (b *Backend) MakeDirectory(ctx context.Context, r *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "MakeDirectory"); err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (b *Backend) below(dir string) (out []*atollv1.Entry) {
 	return out
 }
 
-// RemoveDirectory implements api.Names.
+// RemoveDirectory implements NamespaceService.
 func (b *Backend) RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
 	if err := b.begin(ctx, "RemoveDirectory"); err != nil {
 		return nil, err
@@ -172,7 +172,7 @@ func (b *Backend) RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirector
 	return &atollv1.RemoveDirectoryResponse{}, nil
 }
 
-// ListDirectory implements api.Names, in pages of at most 3.
+// ListDirectory implements NamespaceService, in pages of at most 3.
 func (b *Backend) ListDirectory(ctx context.Context, r *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
 	if err := b.begin(ctx, "ListDirectory"); err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (b *Backend) entry(path, id string) (*atollv1.Entry, error) {
 	return nil, fmt.Errorf("%q: %w", path, atoll.ErrNotExist)
 }
 
-// GetEntry implements api.Names.
+// GetEntry implements NamespaceService.
 func (b *Backend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "GetEntry"); err != nil {
 		return nil, err
@@ -242,7 +242,7 @@ func (b *Backend) drop(path, source string) *volume {
 	return v
 }
 
-// Rename implements api.Names.
+// Rename implements NamespaceService.
 func (b *Backend) Rename(ctx context.Context, r *atollv1.RenameRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "Rename"); err != nil {
 		return nil, err
@@ -264,7 +264,7 @@ func (b *Backend) Rename(ctx context.Context, r *atollv1.RenameRequest) (*atollv
 	return proto.CloneOf(v.entry), nil
 }
 
-// ChangeOwner implements api.Names.
+// ChangeOwner implements NamespaceService.
 func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "ChangeOwner"); err != nil {
 		return nil, err
@@ -277,7 +277,7 @@ func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest
 	return proto.CloneOf(e), err
 }
 
-// SetProperties implements api.Names.
+// SetProperties implements NamespaceService.
 func (b *Backend) SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "SetProperties"); err != nil {
 		return nil, err
@@ -305,12 +305,12 @@ func (b *Backend) Limits(path string) string {
 // showLimits writes limits without protobuf's random spaces.
 func showLimits(l *atollv1.Limits) string { return strings.ReplaceAll(l.String(), "  ", " ") }
 
-// SetQuota implements api.Names.
+// SetQuota implements NamespaceService.
 func (b *Backend) SetQuota(ctx context.Context, _ *atollv1.SetQuotaRequest) (*atollv1.Quota, error) {
 	return nil, b.begin(ctx, "SetQuota")
 }
 
-// SetLimits implements api.Names.
+// SetLimits implements NamespaceService.
 func (b *Backend) SetLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
 	if err := b.begin(ctx, "SetLimits"); err != nil {
 		return nil, err
@@ -328,7 +328,7 @@ func (b *Backend) SetOwnerLimits(ctx context.Context, r *atollv1.SetLimitsReques
 	return b.SetLimits(ctx, r)
 }
 
-// MoveToTrash implements api.Trash.
+// MoveToTrash implements TrashService.
 func (b *Backend) MoveToTrash(ctx context.Context, r *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
 	if err := b.begin(ctx, "MoveToTrash"); err != nil {
 		return nil, err
@@ -340,7 +340,7 @@ func (b *Backend) MoveToTrash(ctx context.Context, r *atollv1.MoveToTrashRequest
 	return b.drop(r.Name, r.Source).trash, nil
 }
 
-// ListTrash implements api.Trash, in pages of 2.
+// ListTrash implements TrashService, in pages of 2.
 func (b *Backend) ListTrash(ctx context.Context, r *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error) {
 	if err := b.begin(ctx, "ListTrash"); err != nil {
 		return nil, err
@@ -365,7 +365,7 @@ func (b *Backend) ListTrash(ctx context.Context, r *atollv1.ListTrashRequest) (*
 	return out, nil
 }
 
-// RestoreTrash implements api.Trash.
+// RestoreTrash implements TrashService.
 func (b *Backend) RestoreTrash(ctx context.Context, r *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
 	if err := b.begin(ctx, "RestoreTrash"); err != nil {
 		return nil, err
@@ -384,7 +384,7 @@ func (b *Backend) RestoreTrash(ctx context.Context, r *atollv1.RestoreTrashReque
 	return v.entry, nil
 }
 
-// PurgeTrash implements api.Trash.
+// PurgeTrash implements TrashService.
 func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error) {
 	if err := b.begin(ctx, "PurgeTrash"); err != nil {
 		return nil, err
@@ -397,7 +397,7 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 	return &atollv1.PurgeTrashResponse{Removed: 1}, nil
 }
 
-// ListUsers implements api.Users.
+// ListUsers implements UserService.
 func (b *Backend) ListUsers(ctx context.Context, _ *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error) {
 	if err := b.begin(ctx, "ListUsers"); err != nil {
 		return nil, err
@@ -410,7 +410,7 @@ func (b *Backend) ListUsers(ctx context.Context, _ *atollv1.ListUsersRequest) (*
 	return out, nil
 }
 
-// Authenticate implements api.Users.
+// Authenticate implements UserService.
 func (b *Backend) Authenticate(ctx context.Context, r *atollv1.AuthenticateRequest) (*atollv1.User, error) {
 	if err := b.begin(ctx, "Authenticate"); err != nil {
 		return nil, err
@@ -518,7 +518,7 @@ func (b *Backend) version(name string) (*volume, *atollv1.Version, error) {
 	return v, nil, fmt.Errorf("version %q: %w", name, atoll.ErrNotExist)
 }
 
-// CreateVersion implements api.Versions.
+// CreateVersion implements VersionService.
 func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
 	if err := b.begin(ctx, "CreateVersion"); err != nil {
 		return nil, err
@@ -539,7 +539,7 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 	return &atollv1.CreateVersionResponse{Versions: []*atollv1.Version{x}}, nil
 }
 
-// ListVersions implements api.Versions.
+// ListVersions implements VersionService.
 func (b *Backend) ListVersions(ctx context.Context, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
 	if err := b.begin(ctx, "ListVersions"); err != nil {
 		return nil, err
@@ -552,7 +552,7 @@ func (b *Backend) ListVersions(ctx context.Context, r *atollv1.ListVersionsReque
 	return &atollv1.ListVersionsResponse{Versions: append([]*atollv1.Version(nil), v.versions...)}, nil
 }
 
-// DeleteVersion implements api.Versions.
+// DeleteVersion implements VersionService.
 func (b *Backend) DeleteVersion(ctx context.Context, r *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
 	if err := b.begin(ctx, "DeleteVersion"); err != nil {
 		return nil, err
@@ -570,7 +570,7 @@ func (b *Backend) DeleteVersion(ctx context.Context, r *atollv1.DeleteVersionReq
 	return &atollv1.DeleteVersionResponse{Versions: 1}, nil
 }
 
-// RestoreVersion implements api.Versions.
+// RestoreVersion implements VersionService.
 func (b *Backend) RestoreVersion(ctx context.Context, r *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error) {
 	if err := b.begin(ctx, "RestoreVersion"); err != nil {
 		return nil, err
@@ -583,7 +583,7 @@ func (b *Backend) RestoreVersion(ctx context.Context, r *atollv1.RestoreVersionR
 	return &atollv1.RestoreVersionResponse{Version: x}, err
 }
 
-// CloneVersion implements api.Versions.
+// CloneVersion implements VersionService.
 func (b *Backend) CloneVersion(ctx context.Context, r *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
 	if err := b.begin(ctx, "CloneVersion"); err != nil {
 		return nil, err
@@ -601,7 +601,7 @@ func (b *Backend) CloneVersion(ctx context.Context, r *atollv1.CloneVersionReque
 	return b.describe(c), nil
 }
 
-// Flatten implements api.Versions.
+// Flatten implements VersionService.
 func (b *Backend) Flatten(ctx context.Context, r *atollv1.FlattenRequest) (*atollv1.Task, error) {
 	if err := b.begin(ctx, "Flatten"); err != nil {
 		return nil, err
@@ -619,7 +619,7 @@ func (b *Backend) Flatten(ctx context.Context, r *atollv1.FlattenRequest) (*atol
 	return proto.CloneOf(t), nil
 }
 
-// GetTask implements api.Tasks.
+// GetTask implements TaskService.
 func (b *Backend) GetTask(ctx context.Context, r *atollv1.GetTaskRequest) (*atollv1.Task, error) {
 	if err := b.begin(ctx, "GetTask"); err != nil {
 		return nil, err
@@ -631,7 +631,7 @@ func (b *Backend) GetTask(ctx context.Context, r *atollv1.GetTaskRequest) (*atol
 	return nil, fmt.Errorf("task %s: %w", r.Id, atoll.ErrNotExist)
 }
 
-// ListChildren implements api.Versions.
+// ListChildren implements VersionService.
 func (b *Backend) ListChildren(ctx context.Context, r *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
 	if err := b.begin(ctx, "ListChildren"); err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ func testOwnerKeepsWithinLimits(t *testing.T) {
 	primary := servertest.New(t)
 	gateway := servertest.Join(t, primary)
 	clienttest.CreateUsers(t, primary)
-	clienttest.Succeeds(t)(primary.Control().Volume(t.Context(), "disk", true))
+	clienttest.Succeeds(t)(primary.Control().Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "disk", Open: true}))
 	for i, step := range []struct {
 		user, args, code string
 		rate             int64 // rate is the limit in force afterwards.
@@ -70,7 +70,7 @@ func TestSettings(t *testing.T) {
 
 func testSettings(t *testing.T) {
 	s := servertest.New(t, "--curve-auth", "strict", "--curve-root-password", "secret", "--curve-sizes", "any")
-	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
+	clienttest.Succeeds(t)(s.Control().Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
 	tcp, err := virtualtest.NewAPIClient("http://"+s.APIAddr(), api.Credential{}, nil)
 	clienttest.NoError(t, err)
 	defer tcp.Close()

@@ -31,7 +31,7 @@ func testCurveRespectsLocks(t *testing.T) {
 		t.Fatal(body, err)
 	}
 	lock := &atollv1.UpdateVersionRequest{Name: "disk@last", LockUntil: timestamppb.New(time.Now().Add(time.Hour))}
-	ok(s.Control().UpdateVersion(t.Context(), lock))
+	ok(s.Control().Versions.UpdateVersion(t.Context(), lock))
 	if status, body := clienttest.Send(t, s, "", "GET", service+"DeleteSnapshot&UUID="+made.UUID, ""); status == 200 {
 		t.Errorf("the snapshot is deleted: %s", body)
 	}
@@ -39,5 +39,5 @@ func testCurveRespectsLocks(t *testing.T) {
 	if strings.Contains(body, `"code": 0`) {
 		t.Errorf("the volume is deleted: %s", body)
 	}
-	ok(s.Control().UpdateVersion(t.Context(), lock))
+	ok(s.Control().Versions.UpdateVersion(t.Context(), lock))
 }

@@ -27,7 +27,7 @@ func testCopyAndMoveBetweenPrimaries(t *testing.T) {
 	defer leave()
 	_, leave = a.plant(t, "local", "alice")
 	defer leave()
-	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "remote", Kind: "fs", Owner: "alice"}))
+	ok(a.root.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "remote", Kind: "fs", Owner: "alice"}))
 	engine, leave := clienttest.OpenEngine(t, a.gateway, catalog.KindFS, "remote")
 	defer leave()
 	target := engine.(*fs.FS).Attach(fs.ClientOptions{})

@@ -38,7 +38,7 @@ func (f *Mounts) noteRemoteMount(conn net.Conn, id atoll.MediumID, o fuse.Option
 // Clients lists the mounts of a file system and its versions: those of this server, and those
 // that it serves to machines without one.
 func (f *Mounts) Clients(ctx context.Context, rec catalog.Medium) (out []*atollv1.Client, err error) {
-	own, err := f.ListFileMounts(ctx, nil)
+	own, err := f.ListMounts(ctx, nil)
 	for _, m := range own.GetMounts() {
 		if name, version, _ := naming.SplitName(m.Name); name == rec.Name && !atoll.IsCopyName(m.Name) {
 			out = append(out, &atollv1.Client{Protocol: "mount", Address: m.Dir, Version: version, State: m.State})

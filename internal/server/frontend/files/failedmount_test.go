@@ -34,9 +34,9 @@ func TestFailedMountIsNotRemembered(t *testing.T) {
 	s := start(t, testConfig(t, data), server.Options{Machine: server.Machine{Kernel: kernel}})
 	makeFiles(t, s, "photos")
 	kernel.during = func() { // Like any other mount or unmount, this call writes the list.
-		succeeds(t)(s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Dir: dir, Remount: true}))
+		succeeds(t)(s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Dir: dir, Remount: true}))
 	}
-	if _, err := s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir}); err == nil {
+	if _, err := s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir}); err == nil {
 		t.Fatal("the mount has succeeded")
 	}
 	list, err := os.ReadFile(filepath.Join(data, "mounts.json"))

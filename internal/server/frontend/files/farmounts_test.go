@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -23,14 +23,14 @@ func TestMountFromAnotherServer(t *testing.T) {
 	first := servertest.New(t)
 	join := []string{"--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)}
 	second := servertest.New(t, join...)
-	b := [2]api.Backend{second.Control(), first.Control()} // the second has it open
-	if _, err := b[1].CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}); err != nil {
+	b := [2]*service.API{second.Control(), first.Control()} // the second has it open
+	if _, err := b[1].Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}
 	var dirs [2]string
 	for i, b := range b {
 		dirs[i] = t.TempDir()
-		if _, err := b.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dirs[i]}); err != nil {
+		if _, err := b.Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dirs[i]}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -46,7 +46,7 @@ func TestMountFromAnotherServer(t *testing.T) {
 	if _, err := os.ReadDir(filepath.Join(dirs[1], ".versions")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b[0].UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dirs[0]}); err != nil {
+	if _, err := b[0].Mounts.Unmount(t.Context(), &atollv1.UnmountRequest{Dir: dirs[0]}); err != nil {
 		t.Fatal(err)
 	}
 	if err := second.Stop(); err != nil {
@@ -56,7 +56,7 @@ func TestMountFromAnotherServer(t *testing.T) {
 		got, err := os.ReadFile(filepath.Join(dirs[1], "f2"))
 		return err == nil && string(got) == "text 5"
 	})
-	if _, err := b[1].UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dirs[1]}); err != nil {
+	if _, err := b[1].Mounts.Unmount(t.Context(), &atollv1.UnmountRequest{Dir: dirs[1]}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -562,8 +562,8 @@ func (f *Mounts) Drain() {
 	f.guests.Wait()
 }
 
-// MountFiles implements api.FileMounts.
-func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
+// Mount implements MountService.
+func (f *Mounts) Mount(ctx context.Context, r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
 	if !filepath.IsAbs(r.Dir) {
 		return nil, fmt.Errorf("mount on %q: want an absolute path: %w", r.Dir, atoll.ErrInvalid)
 	}
@@ -673,8 +673,8 @@ func (m *fileMount) info() *atollv1.MountInfo {
 	return &atollv1.MountInfo{Name: m.Name, Path: m.Path, Dir: m.Dir, ReadOnly: m.ReadOnly, State: m.state}
 }
 
-// UnmountFiles implements api.FileMounts.
-func (f *Mounts) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (*atollv1.UnmountResponse, error) {
+// Unmount implements MountService.
+func (f *Mounts) Unmount(ctx context.Context, r *atollv1.UnmountRequest) (*atollv1.UnmountResponse, error) {
 	f.mu.Lock()
 	m := f.by[filepath.Clean(r.Dir)]
 	f.mu.Unlock()
@@ -726,8 +726,8 @@ func (f *Mounts) store(ctx context.Context, m *fuse.Mount, force bool) error {
 	return nil
 }
 
-// ListFileMounts implements api.FileMounts.
-func (f *Mounts) ListFileMounts(context.Context, *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error) {
+// ListMounts implements MountService.
+func (f *Mounts) ListMounts(context.Context, *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := &atollv1.ListMountsResponse{}

@@ -118,7 +118,7 @@ func TestFilePlacement(t *testing.T) {
 	}
 	policy := func(to string, coded func(int64) bool) {
 		t.Helper()
-		if _, err := b.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil {
+		if _, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil {
 			t.Fatal(err)
 		}
 		o, _ := clienttest.Handle(s, "cold") // what is in open segments would have to wait
@@ -127,7 +127,7 @@ func TestFilePlacement(t *testing.T) {
 		}
 		eventually(t, "kept as "+to, func() bool {
 			o.Volume().Reclaim()
-			v, err := b.Volume(ctx, "cold", false)
+			v, err := b.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "cold"})
 			return err == nil && coded(v.GetCodedBytes())
 		})
 		w.goesOn(t)
@@ -144,7 +144,7 @@ func TestFilePlacement(t *testing.T) {
 		n, moves := clienttest.MemberOf(s, lost)
 		return n == 0 && moves == 0
 	})
-	if _, err := b.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(lost), State: "removed"}); err != nil {
+	if _, err := b.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(lost), State: "removed"}); err != nil {
 		t.Fatal(err)
 	}
 	policy("replicas=3", func(n int64) bool { return n == 0 })
@@ -216,11 +216,11 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 	must(os.WriteFile(part+"/f", []byte("monday"), 0o644)) // and not synced
 	must(os.WriteFile(whole+"/pages", bytes.Repeat([]byte{7}, 64<<10), 0o644))
 	eventually(t, "leading", func() bool { return s.Env().Catalog.State().Leaders["controller"] == s.Env().Session().ID() })
-	_, err := b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "photos", Schedule: "yearly=5"})
+	_, err := b.Versions.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "photos", Schedule: "yearly=5"})
 	must(err)
 	var version string
 	eventually(t, "a scheduled version", func() bool {
-		l, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "photos"})
+		l, err := b.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "photos"})
 		must(err)
 		for _, v := range l.Versions {
 			version = fmt.Sprint("photos@", v.Number)
@@ -242,10 +242,10 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 		t.Errorf("a file is made in a version: %v", err)
 	}
 	for path, kind := range map[string]error{"none": atoll.ErrNotExist, "2024/f": atoll.ErrInvalid} {
-		_, err := b.MountFiles(ctx, &atollv1.MountRequest{Name: "photos", Path: path, Dir: mountPoint(t)})
+		_, err := b.Mounts.Mount(ctx, &atollv1.MountRequest{Name: "photos", Path: path, Dir: mountPoint(t)})
 		clienttest.WantError(t, err, kind)
 	}
-	_, err = b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: version})
+	_, err = b.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: version})
 	must(err)
 	shows(t, whole, "2024/f", "monday")
 	shows(t, part, "f", "monday")

@@ -23,27 +23,27 @@ func TestMountFollowsMedium(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
-	must(b.MountFiles(ctx, &atollv1.MountRequest{Name: "photos", Dir: dir}))
+	must(b.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	must(b.Mounts.Mount(ctx, &atollv1.MountRequest{Name: "photos", Dir: dir}))
 	for _, text := range []string{"first", "second"} {
 		must(nil, os.WriteFile(dir+"/a", []byte(text), 0o644))
-		must(b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"photos"}, Name: "daily"}))
+		must(b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"photos"}, Name: "daily"}))
 		for _, name := range []string{"last", "daily"} {
 			if got, err := os.ReadFile(dir + "/.versions/" + name + "/a"); err != nil || string(got) != text {
 				t.Errorf("version %s has %q, %v; want %q", name, got, err, text)
 			}
 		}
-		must(b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "photos@daily"}))
+		must(b.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "photos@daily"}))
 		if _, err := os.Stat(dir + "/.versions/daily"); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("a version that was deleted: %v", err)
 		}
 	}
 	var copies, coded unix.Statfs_t
 	must(nil, unix.Statfs(dir, &copies))
-	must(b.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "photos", Redundancy: "ec=2+1"}))
+	must(b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "photos", Redundancy: "ec=2+1"}))
 	must(nil, unix.Statfs(dir, &coded))
 	if times := float64(coded.Blocks) / float64(copies.Blocks); times < 1.9 || times > 2.1 {
 		t.Errorf("room for %d pages in three copies, and for %d with ec=2+1", copies.Blocks, coded.Blocks)
 	}
-	must(b.UnmountFiles(ctx, &atollv1.UnmountRequest{Dir: dir}))
+	must(b.Mounts.Unmount(ctx, &atollv1.UnmountRequest{Dir: dir}))
 }

@@ -25,7 +25,7 @@ func TestRepeatedMountWaitsForTheFirst(t *testing.T) {
 			f.by[m.Dir] = m
 			second := make(chan error, 1)
 			go func() {
-				_, err := f.MountFiles(t.Context(), &atollv1.MountRequest{Name: m.Name, Dir: m.Dir})
+				_, err := f.Mount(t.Context(), &atollv1.MountRequest{Name: m.Name, Dir: m.Dir})
 				second <- err
 			}()
 			m.set(&fuse.Mount{}, mountedHere)
@@ -64,7 +64,7 @@ func TestMountsAreLimitedByMemory(t *testing.T) {
 	for i := range 14 {
 		f.by["/mnt/"+strconv.Itoa(i)] = newFileMount(mountRecord{})
 	}
-	_, err := f.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: "/mnt/more"})
+	_, err := f.Mount(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: "/mnt/more"})
 	if !errors.Is(err, atoll.ErrBusy) || !strings.Contains(err.Error(), "allows 14 mounts") || len(f.by) != 14 {
 		t.Errorf("with %d mounts: %v", len(f.by), err)
 	}

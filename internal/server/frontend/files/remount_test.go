@@ -31,14 +31,14 @@ func needFUSE(t *testing.T) {
 
 func makeFiles(t *testing.T, s *server.Server, name string) {
 	t.Helper()
-	if _, err := s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
+	if _, err := s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func unmountFiles(t *testing.T, s *server.Server, dir string) {
 	t.Helper()
-	if _, err := s.Control().UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
+	if _, err := s.Control().Mounts.Unmount(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	if name, _ := fuse.Found(dir, time.Second); name != "" {
@@ -100,7 +100,7 @@ func TestMountMadeAgain(t *testing.T) {
 	if err := os.Symlink(below, dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
+	if _, err := s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "f")
@@ -118,7 +118,7 @@ func TestMountMadeAgain(t *testing.T) {
 	}
 	stop := knock(t, dir)
 	defer stop()
-	if _, err := s.Control().RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
+	if _, err := s.Control().Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
 		t.Fatal(err)
 	}
 	shows(t, dir, "f", "monday")
@@ -158,11 +158,11 @@ func TestMountThatStaysAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	mountFiles(t, s, "photos", "/2024", dir)
-	if _, err := b.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@empty"}); err != nil {
+	if _, err := b.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@empty"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "told what is missing", func() bool {
-		r, err := b.ListFileMounts(t.Context(), nil)
+		r, err := b.Mounts.ListMounts(t.Context(), nil)
 		return err == nil && strings.Contains(r.Mounts[0].State, `"2024"`)
 	})
 	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); !errors.Is(err, syscall.ENOTCONN) {
@@ -180,14 +180,14 @@ func TestRemountOfExclusiveMount(t *testing.T) {
 	s := servertest.New(t)
 	defer mustStop(t, s)
 	mount := func(dir, flags string, remount bool) error {
-		return clienttest.ErrorOf(s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: flags, Remount: remount}))
+		return clienttest.ErrorOf(s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: flags, Remount: remount}))
 	}
 	makeFiles(t, s, "photos")
 	clienttest.NoError(t, errors.Join(mount(dir, fuse.OptionExclusive, false), mount(dir, "noexec", true)))
 	clienttest.NoError(t, clienttest.WriteSynced(dir+"/f", []byte("monday")))
 	clienttest.CreateVersion(t, client(t, s), "monday", "photos")
 	clienttest.NoError(t, clienttest.WriteSynced(dir+"/f", []byte("sunday")))
-	clienttest.Succeeds(t)(s.Control().RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}))
+	clienttest.Succeeds(t)(s.Control().Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}))
 	shows(t, dir, "f", "monday")
 	if err := mount(other, "", false); !errors.Is(err, fs.ErrExclusive) {
 		t.Fatalf("a second mount returns %v", err)

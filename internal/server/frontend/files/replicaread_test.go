@@ -27,15 +27,15 @@ func TestMountReadsFromReplicas(t *testing.T) {
 	}
 	gateway := servertest.New(t, "--disk", clienttest.Dir(t))
 	primary, succeeds := servertest.Join(t, gateway), clienttest.Succeeds(t)
-	succeeds(gateway.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "films", Kind: "fs"}))
+	succeeds(gateway.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "films", Kind: "fs"}))
 	open := func(s *server.Server, flags int) *os.File {
 		dir := t.TempDir()
-		succeeds(s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "films", Dir: dir}))
+		succeeds(s.Control().Mounts.Mount(t.Context(), &atollv1.MountRequest{Name: "films", Dir: dir}))
 		f, err := os.OpenFile(filepath.Join(dir, "f"), flags, 0o644)
 		clienttest.NoError(t, err)
 		t.Cleanup(func() {
 			clienttest.NoError(t, f.Close())
-			succeeds(s.Control().UnmountFiles(context.Background(), &atollv1.UnmountRequest{Dir: dir}))
+			succeeds(s.Control().Mounts.Unmount(context.Background(), &atollv1.UnmountRequest{Dir: dir}))
 		})
 		return f
 	}

@@ -18,14 +18,14 @@ func TestMountedPathIsEncrypted(t *testing.T) {
 	needFUSE(t)
 	cfg := testConfig(t, testDir(t), "--key-file", clienttest.WriteKeys(t, filepath.Join(testDir(t), "key"), "one"))
 	s, ctx, ok := start(t, cfg, server.Options{}), t.Context(), succeeds(t)
-	ok(s.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	ok(s.Control().Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
 	reply, err := client(t, s).Do(ctx, "PUT", "/fs/photos:/merger/f?parents", nil, strings.NewReader("x"), 1)
 	noError(t, err)
 	noError(t, reply.Body.Close())
 	mount, list := &atollv1.MountRequest{Name: "photos", Path: "merger", Dir: testDir(t)}, filepath.Join(cfg.Data, "mounts.json")
-	defer func() { ok(s.Control().UnmountFiles(ctx, &atollv1.UnmountRequest{Dir: mount.Dir, Force: true})) }()
+	defer func() { ok(s.Control().Mounts.Unmount(ctx, &atollv1.UnmountRequest{Dir: mount.Dir, Force: true})) }()
 	check := func(when string) {
-		ok(s.Control().MountFiles(ctx, mount)) // It waits for a mount that the server makes again.
+		ok(s.Control().Mounts.Mount(ctx, mount)) // It waits for a mount that the server makes again.
 		ok(os.Stat(filepath.Join(mount.Dir, "f")))
 		if text, err := os.ReadFile(list); err != nil || strings.Contains(string(text), mount.Path) {
 			t.Errorf("%s: %v, %s", when, err, text)

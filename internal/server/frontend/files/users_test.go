@@ -6,7 +6,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -15,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/service"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -22,7 +22,7 @@ import (
 // primary, and users call the gateway.
 type cluster struct {
 	primary, gateway *server.Server
-	root             api.Backend
+	root             *service.API
 }
 
 func startCluster(t *testing.T) *cluster {
@@ -40,7 +40,7 @@ func startCluster(t *testing.T) *cluster {
 // it open at the primary until leave is called.
 func (a *cluster) plant(t *testing.T, name, user string) (c *fs.Client, leave func()) {
 	ok := succeeds(t)
-	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Owner: user}))
+	ok(a.root.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Owner: user}))
 	engine, release := clienttest.OpenEngine(t, a.primary, catalog.KindFS, name)
 	c = engine.(*fs.FS).Attach(fs.ClientOptions{})
 	ok(c.Make(fs.Root, "dev", fs.Make{Mode: syscall.S_IFCHR | 0o600, Rdev: 1<<8 | 3}))

@@ -24,7 +24,7 @@ const davLock = `<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><lock
 // openShare creates alice's file system hers/dav and opens it at the primary.
 func (a *cluster) openShare(t *testing.T) (release func()) {
 	ok := succeeds(t)
-	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "hers/dav", Kind: "fs", Owner: "alice"}))
+	ok(a.root.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "hers/dav", Kind: "fs", Owner: "alice"}))
 	_, release = clienttest.OpenEngine(t, a.primary, catalog.KindFS, "hers/dav")
 	return release
 }
@@ -57,7 +57,7 @@ func TestWebDAV(t *testing.T) {
 		t.Error("a file system with a lock was closed")
 	}
 	a.expect(t, 423, "alice", "PUT", "/fs/hers/dav/locked", "")
-	ok(a.root.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "hers/dav@v1"}))
+	ok(a.root.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "hers/dav@v1"}))
 	eventually(t, "the lock ends with the restore", func() bool {
 		status, _ := clienttest.Send(t, a.gateway, "alice", "PUT", "/fs/hers/dav/locked", "")
 		return status == 201
@@ -112,8 +112,8 @@ func (a *cluster) davRights(t *testing.T) {
 	a.expect(t, 404, "bob", "PROPFIND", "/fs/hers/", "", "Depth", "1")
 
 	a.expect(t, 201, "alice", "PUT", "/fs/hers/dav/f", "first")
-	succeeds(t)(a.root.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"hers/dav"}, Name: "v1"}))
-	succeeds(t)(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "bobs-dav", Kind: "fs", Owner: "bob"}))
+	succeeds(t)(a.root.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"hers/dav"}, Name: "v1"}))
+	succeeds(t)(a.root.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "bobs-dav", Kind: "fs", Owner: "bob"}))
 	a.expect(t, 204, "alice", "PUT", "/fs/hers/dav/f", "second")
 	for _, method := range []string{"PUT", "DELETE", "MKCOL", "MOVE", "PROPPATCH", "LOCK", "UNLOCK"} {
 		a.expect(t, 403, "alice", method, "/fs/hers/dav@v1/f", "", "Destination", "/fs/hers/dav@v1/g")

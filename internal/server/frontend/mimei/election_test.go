@@ -62,7 +62,7 @@ func TestMiMeiConnectionsAvoidMaintenance(t *testing.T) {
 	defer mustStop(t, first)
 	defer mustStop(t, second)
 	clienttest.Succeeds(t)(clienttest.DialMiMei(t, second).Login())
-	clienttest.Succeeds(t)(first.Control().StartMaintenance(t.Context(), &atollv1.StartMaintenanceRequest{Host: "second", Duration: durationpb.New(time.Hour), Force: true}))
+	clienttest.Succeeds(t)(first.Control().Hosts.StartMaintenance(t.Context(), &atollv1.StartMaintenanceRequest{Host: "second", Duration: durationpb.New(time.Hour), Force: true}))
 	cat := first.Env().Catalog
 	clienttest.Eventually(t, "the first server knows of it", func() bool { return cat.State().Maintenance.Has("second") })
 	loginMiMei(t, clienttest.DialMiMei(t, first))
@@ -84,12 +84,12 @@ func TestMiMeiConnectionFollowsSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	clienttest.Succeeds(t)(c.MMOpen(sid, mid, ""))
-	clienttest.Succeeds(t)(first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: gateway.SystemName, To: second.APIAddr(), Force: true}))
+	clienttest.Succeeds(t)(first.Control().Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: gateway.SystemName, To: second.APIAddr(), Force: true}))
 	sid = loginMiMei(t, clienttest.DialMiMei(t, second))
 	if _, err := c.MMOpen(sid, mid, ""); !errors.Is(err, mimei.ErrUnavailable) {
 		t.Fatalf("the first call after the move: %v, want ErrUnavailable", err)
 	}
-	if _, err := first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "mimei/" + mid, To: second.APIAddr()}); err != nil {
+	if _, err := first.Control().Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "mimei/" + mid, To: second.APIAddr()}); err != nil {
 		t.Errorf("the old handle keeps its medium in use: %v", err)
 	}
 	if _, err := c.MMOpen(sid, mid, ""); err != nil {

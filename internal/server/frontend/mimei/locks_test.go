@@ -30,12 +30,12 @@ func TestMiMeiRespectsLocks(t *testing.T) {
 		}
 	}))
 	lock := &atollv1.UpdateVersionRequest{Name: name + "@last", LockUntil: timestamppb.New(time.Now().Add(time.Hour))}
-	ok(s.Control().UpdateVersion(ctx, lock))
+	ok(s.Control().Versions.UpdateVersion(ctx, lock))
 	if deleted, err := c.try("MMDelVers", c.sid, mid, "1"); err == nil {
 		t.Errorf("it has deleted %v versions", deleted)
 	}
 	_, _ = c.try("MMDelete", c.sid, mid, "force=true") // The medium may go to the trash.
-	ok(s.Control().PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
+	ok(s.Control().Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
 	if locked, err := s.Env().Catalog.LockedMedia(ctx); err != nil || len(locked) != 1 {
 		t.Errorf("the locked media are %v, %v", locked, err)
 	}

@@ -59,7 +59,7 @@ func TestMiMeiOfMediaElsewhere(t *testing.T) {
 	sid := loginMiMei(t, c)
 	owned := func(mid string, kind catalog.MediumKind) string { // a medium that MiMei has never opened
 		t.Helper()
-		if _, err := second.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
+		if _, err := second.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
 			t.Fatal(err)
 		}
 		_, release := clienttest.OpenEngine(t, second, kind, mid)
@@ -120,7 +120,7 @@ func TestMiMeiOfMediaElsewhere(t *testing.T) {
 	is(t, any([]string{"f.txt"}))(news())
 	is(t, any("1"))(anyOf(c.MMBackup(sid, tree, "")))
 	must(c.FSCopy(dir, "/copy", "/a", ""))
-	clienttest.Succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "b-tree", Kind: "fs"}))
+	clienttest.Succeeds(t)(first.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "b-tree", Kind: "fs"}))
 	_, release := clienttest.OpenEngine(t, first, catalog.KindFS, "b-tree")
 	defer release()
 	atOtherPrimary, err := c.MFOpenByPath(sid, "b-tree", "/", 0)

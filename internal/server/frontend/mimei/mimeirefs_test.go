@@ -238,13 +238,13 @@ func filesOfTrash(t *testing.T, b mimeiCluster) {
 	other := c.upload(mid, "of the second")
 	c.do("MMDelete", c.sid, mid)
 
-	if _, err := b.s.Control().RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
+	if _, err := b.s.Control().Trash.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
 		t.Fatal(err)
 	}
 	is(t, refs)(c.try("MMGetRefs", c.sid, mid))
 	is(t, uint64(5))(c.try("MMGetRight", c.sid, mid, member))
 	c.survives(true, other, 0)
-	if _, err := b.s.Control().PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
+	if _, err := b.s.Control().Trash.PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
 		t.Fatal(err)
 	}
 	c.survives(false, other, 0)

@@ -196,7 +196,7 @@ func TestMiMeiEndsAtEachStep(t *testing.T) {
 				c.do("MMDelete", c.sid, mid)
 			}
 			c.refused(mimei.ErrNotExist, "MMGetRight", c.sid, mid, "")
-			if _, err := b.s.Control().RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
+			if _, err := b.s.Control().Trash.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
 				t.Fatal(err)
 			}
 			is(t, outcome{"cur: state0 []; next: 1", []string{"file0"}})(c.look(mid), nil)

@@ -26,7 +26,7 @@ func TestDoorCertificates(t *testing.T) {
 	clienttest.CreateUsers(t, s)
 	create(t, s, "roots", "")
 	b := s.Control()
-	if _, err := b.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ghost", Password: "x"}); err != nil {
+	if _, err := b.Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ghost", Password: "x"}); err != nil {
 		t.Fatal(err)
 	}
 	alice, bob, carol, ghost := showing(t, s, "alice"), showing(t, s, "bob"), showing(t, s, "carol"), showing(t, s, "ghost")
@@ -198,7 +198,7 @@ func testDoorKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := b.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "disk", Owner: "bob"}); err != nil {
+	if _, err := b.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "disk", Owner: "bob"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := try(addr); !errors.Is(err, atoll.ErrDenied) {

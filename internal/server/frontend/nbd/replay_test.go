@@ -139,7 +139,7 @@ func (r replayCluster) testRestored(t *testing.T, name string) {
 	writeAt(t, c, "saved", 0, false)
 	clienttest.CreateVersion(t, control, "saved", name)
 	writeAt(t, c, "later", 0, false)
-	if _, err := r.primary.Control().RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: name + "@saved"}); err != nil { // As for Curve, the client goes on.
+	if _, err := r.primary.Control().Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: name + "@saved"}); err != nil { // As for Curve, the client goes on.
 		t.Fatal(err)
 	}
 	loseCache(t, r.primary, name)

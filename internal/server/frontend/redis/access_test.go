@@ -34,30 +34,30 @@ func startSharing(t *testing.T) *sharing {
 	for _, user := range []string{"alice", "bob", "carol"} {
 		s.addUser(user)
 	}
-	s.ok(s.primary.Control().MakeDirectory(t.Context(), &atollv1.MakeDirectoryRequest{Path: "team", Owner: "alice"}))
-	s.ok(s.primary.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: sharedDB, Kind: "db", Owner: "alice"}))
+	s.ok(s.primary.Control().Names.MakeDirectory(t.Context(), &atollv1.MakeDirectoryRequest{Path: "team", Owner: "alice"}))
+	s.ok(s.primary.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: sharedDB, Kind: "db", Owner: "alice"}))
 	moveTo(t, s.primary, sharedDB, s.primary)
 	return s
 }
 
 func (s *sharing) addUser(name string) {
 	s.t.Helper()
-	s.ok(s.primary.Control().CreateUser(s.t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "secret"}))
+	s.ok(s.primary.Control().Users.CreateUser(s.t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "secret"}))
 }
 
 func (s *sharing) grant(path, user, access string) {
 	s.t.Helper()
-	s.ok(s.primary.Control().SetGrant(s.t.Context(), &atollv1.SetGrantRequest{Path: path, User: user, Access: access}))
+	s.ok(s.primary.Control().Names.SetGrant(s.t.Context(), &atollv1.SetGrantRequest{Path: path, User: user, Access: access}))
 }
 
 func (s *sharing) chown(path, owner string) {
 	s.t.Helper()
-	s.ok(s.primary.Control().ChangeOwner(s.t.Context(), &atollv1.ChangeOwnerRequest{Path: path, Owner: owner}))
+	s.ok(s.primary.Control().Names.ChangeOwner(s.t.Context(), &atollv1.ChangeOwnerRequest{Path: path, Owner: owner}))
 }
 
 func (s *sharing) rename(from, to string) {
 	s.t.Helper()
-	s.ok(s.primary.Control().Rename(s.t.Context(), &atollv1.RenameRequest{From: from, To: to}))
+	s.ok(s.primary.Control().Names.Rename(s.t.Context(), &atollv1.RenameRequest{From: from, To: to}))
 }
 
 func (s *sharing) enableEvents() {
@@ -126,7 +126,7 @@ func testChownEndsAccess(t *testing.T) {
 	s := startSharing(t)
 	s.enableEvents()
 	s.grant("team", "bob", "read")
-	s.ok(s.primary.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{sharedDB}}))
+	s.ok(s.primary.Control().Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{sharedDB}}))
 	owner, forwarded := s.use(s.primary, "alice", sharedDB), s.use(s.gateway, "alice", sharedDB)
 	reader, version := s.use(s.primary, "bob", sharedDB), s.use(s.gateway, "bob", sharedDB+"@1")
 	subscriber, root := s.subscribe(s.gateway, "alice"), dialRedis(t, s.primary)
@@ -156,7 +156,7 @@ func TestRenameEndsAccessToVersions(t *testing.T) {
 func testRenameEndsAccessToVersions(t *testing.T) {
 	s := startSharing(t)
 	s.grant("team", "bob", "read")
-	s.ok(s.primary.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{sharedDB}}))
+	s.ok(s.primary.Control().Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{sharedDB}}))
 	owner, reader := s.use(s.primary, "alice", sharedDB+"@1"), s.use(s.primary, "bob", sharedDB+"@1")
 	s.rename(sharedDB, "private")
 	reader.wantClosed()
@@ -189,7 +189,7 @@ func testEventsEndWithAccess(t *testing.T) {
 
 	s.grant(sharedDB, "bob", "read")
 	reader := s.use(s.primary, "bob", sharedDB)
-	s.ok(s.primary.Control().DeleteUser(t.Context(), &atollv1.DeleteUserRequest{Name: "bob"}))
+	s.ok(s.primary.Control().Users.DeleteUser(t.Context(), &atollv1.DeleteUserRequest{Name: "bob"}))
 	reader.wantClosed()
 	s.addUser("bob")
 	namesake := s.subscribe(s.primary, "bob")
@@ -262,7 +262,7 @@ func testEventsDoNotKeepADatabaseInUse(t *testing.T) {
 	root.want("+OK", "SET k 1")
 	s.wantEvents("alice", subscriber, "k") // The rename has released no other database.
 	quit(root)
-	s.ok(s.primary.Control().MoveToTrash(t.Context(), &atollv1.MoveToTrashRequest{Name: sharedDB}))
+	s.ok(s.primary.Control().Trash.MoveToTrash(t.Context(), &atollv1.MoveToTrashRequest{Name: sharedDB}))
 }
 
 func TestReadersTransactionMovesNoPrimary(t *testing.T) {
@@ -275,7 +275,7 @@ func testReadersTransactionMovesNoPrimary(t *testing.T) {
 	s := startSharing(t)
 	const second, own = "team/e", "bobs"
 	for name, owner := range map[string]string{second: "alice", own: "bob"} {
-		s.ok(s.primary.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
+		s.ok(s.primary.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
 	}
 	s.grant("team", "bob", "read")
 	for _, at := range [][2]*server.Server{{s.primary, s.gateway}, {s.gateway, s.primary}} {

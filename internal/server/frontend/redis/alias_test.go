@@ -46,7 +46,7 @@ func testMymasterIsDB0(t *testing.T) {
 	if c.master("mymaster") == after {
 		t.Error("the alias hides a database")
 	}
-	clienttest.Succeeds(t)(s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "mymaster"}))
+	clienttest.Succeeds(t)(s.Control().Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "mymaster"}))
 	c.wantFlat("*-1", "SENTINEL get-master-addr-by-name mymaster")
 	if list := c.flat("SENTINEL masters"); strings.Contains(list, "mymaster") {
 		t.Errorf("a removed database is listed: %s", list)

@@ -89,7 +89,7 @@ func testSwapDatabases(t *testing.T) {
 	spare.want(":2", "RPUSH jobs job job")
 	moveTo(t, first, "db0", first)
 	moveTo(t, first, "db1", second)
-	if _, err := second.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := second.Control().Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	var blocked, watching, tracking []*redisClient
@@ -125,7 +125,7 @@ func testSwapDatabases(t *testing.T) {
 	spare.want("-ERR no such database", "SELECT db2@1")
 	spare.want("+OK", "SELECT db1@1") // Versions are swapped with the data.
 	spare.want("old", "GET k")
-	if _, err := second.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := second.Control().Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	spare.want("+OK", "SELECT db0@last")
@@ -290,7 +290,7 @@ func testSwapLinearizable(t *testing.T) {
 		swappers.Go(func() {
 			for n := i; n < i+4 && !t.Failed(); {
 				// The move is refused while a swap has the database, which is fine too.
-				_, _ = s.Control().MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: fmt.Sprint("db", n%3), To: second.APIAddr()})
+				_, _ = s.Control().Volumes.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: fmt.Sprint("db", n%3), To: second.APIAddr()})
 				if do(r, swapCall{"SWAPDB", n % 3, (n + 1) % 3}) {
 					n++
 				}
@@ -371,7 +371,7 @@ func testSwapKeepsUsersApart(t *testing.T) {
 	cfg.Redis = "0.0.0.0:0" // This address requires logins.
 	s, ctx := start(t, cfg, server.Options{}), t.Context()
 	login := func(name string) *redisClient {
-		if _, err := s.Control().CreateUser(ctx, &atollv1.CreateUserRequest{Name: name, Password: "secret"}); err != nil {
+		if _, err := s.Control().Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name, Password: "secret"}); err != nil {
 			t.Fatal(err)
 		}
 		c := dialRedisTLS(t, s)
@@ -384,7 +384,7 @@ func testSwapKeepsUsersApart(t *testing.T) {
 	alice.swap("0 1")
 	alice.want("$-1", "GET k")
 	bob.want("bob", "GET k")
-	if _, err := s.Control().ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "alice/db1", Owner: "bob"}); err != nil {
+	if _, err := s.Control().Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "alice/db1", Owner: "bob"}); err != nil {
 		t.Fatal(err)
 	}
 	alice.want("-NOPERM this user has no permissions for that", "SWAPDB 0 1")
@@ -406,7 +406,7 @@ func testSwapKeepsQuota(t *testing.T) {
 	zero, one := dialDatabase(t, s, 0), dialDatabase(t, s, 1)
 	zero.want("+OK", "SET k v")
 	setQuota := func(r *atollv1.SetQuotaRequest) {
-		if _, err := s.Control().SetQuota(t.Context(), r); err != nil {
+		if _, err := s.Control().Names.SetQuota(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -440,7 +440,7 @@ func TestSwapOutlastsOldBackup(t *testing.T) {
 	dialDatabase(t, s, 0).want("+OK", "SET k old")
 	dialDatabase(t, s, 1).want("+OK", "SET k new")
 	var backup bytes.Buffer
-	if err := s.Control().BackupCluster(ctx, &backup); err != nil {
+	if err := s.Membership().WriteBackup(ctx, &backup); err != nil {
 		t.Fatal(err)
 	}
 	dialRedis(t, s).swap("0 1")

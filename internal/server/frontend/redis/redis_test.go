@@ -45,7 +45,7 @@ func testRedisDoor(t *testing.T) {
 	c := dialRedis(t, s)
 	c.want("$-1", "GET greeting")
 	c.want("+OK", "SET greeting hello")
-	if _, err := b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := b.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	c.want(":1", "DEL greeting")
@@ -53,7 +53,7 @@ func testRedisDoor(t *testing.T) {
 	old.want("+OK", "SELECT db0@1")
 	old.want("hello", "GET greeting")
 	old.want("-READONLY You can't write against a version; SELECT the database itself", "SET greeting bye")
-	if _, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "db0@1"}); err != nil {
+	if _, err := b.Versions.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "db0@1"}); err != nil {
 		t.Fatal(err)
 	}
 	c.want("hello", "GET greeting")
@@ -145,7 +145,7 @@ func testDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	s := start(t, cfg, server.Options{})
 	defer mustStop(t, s)
 	remove := func() error {
-		_, err := s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "db0"})
+		_, err := s.Control().Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "db0"})
 		return err
 	}
 	c := dialRedis(t, s)

@@ -39,7 +39,7 @@ func testRedisUsers(t *testing.T) {
 	cfg.Redis = "0.0.0.0:0"
 	second := start(t, cfg, server.Options{})
 	for _, u := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob", Password: "b"}, {Name: "carol", Password: "c", Admin: true}} {
-		if _, err := first.Control().CreateUser(t.Context(), u); err != nil {
+		if _, err := first.Control().Users.CreateUser(t.Context(), u); err != nil {
 			t.Fatal(err)
 		}
 	}

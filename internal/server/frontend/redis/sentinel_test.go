@@ -34,7 +34,7 @@ func sentinelConfig(t *testing.T, ports string, flags ...string) *server.Config 
 
 func createNamed(t *testing.T, s *server.Server, name, owner string) {
 	t.Helper()
-	clienttest.Succeeds(t)(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
+	clienttest.Succeeds(t)(s.Control().Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Owner: owner}))
 }
 
 // flatReply reads one reply, and joins its elements by spaces.
@@ -110,7 +110,7 @@ func testSentinelPortKeepsItsName(t *testing.T) {
 	mustStop(t, s)
 
 	s = start(t, cfg, server.Options{})
-	clienttest.Succeeds(t)(s.Control().Rename(t.Context(), &atollv1.RenameRequest{From: "old", To: "new"}))
+	clienttest.Succeeds(t)(s.Control().Names.Rename(t.Context(), &atollv1.RenameRequest{From: "old", To: "new"}))
 	stale, c := dialMaster(t, old), dialRedis(t, s)
 	c.wantFlat("*-1", "SENTINEL get-master-addr-by-name old")
 	dialMaster(t, c.master("new")).want("first", "GET k")
@@ -144,7 +144,7 @@ func testSentinelReusesPorts(t *testing.T) {
 	stale := dialMaster(t, addr["a"])
 	stale.want("+PONG", "PING")
 	for _, name := range []string{"b", "a"} {
-		clienttest.Succeeds(t)(s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: name}))
+		clienttest.Succeeds(t)(s.Control().Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: name}))
 	}
 	createNamed(t, s, "new", "")
 	if reply := c.master("new"); !strings.HasSuffix(reply, "SENTINEL REMOVE a") {
@@ -154,7 +154,7 @@ func testSentinelReusesPorts(t *testing.T) {
 	if reply := c.flat("SENTINEL REMOVE kept"); !strings.Contains(reply, "still exists") {
 		t.Errorf("free the port of a database: %s", reply)
 	}
-	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "secret"}))
+	clienttest.Succeeds(t)(s.Control().Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "secret"}))
 	alice := dialRedis(t, s)
 	alice.wantFlat("+OK", "AUTH alice secret")
 	alice.wantFlat("-ERR No such master with that name", "SENTINEL REMOVE a")
@@ -196,7 +196,7 @@ func testSentinel(t *testing.T) {
 	first := start(t, sentinelConfig(t, ports, "--disk", testDir(t)), server.Options{})
 	second := start(t, sentinelConfig(t, ports, clienttest.GatewayFlags(t, first)...), server.Options{})
 	for _, name := range []string{"alice", "bob"} {
-		clienttest.Succeeds(t)(first.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: name[:1]}))
+		clienttest.Succeeds(t)(first.Control().Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: name[:1]}))
 	}
 	createNamed(t, first, "jobs", "alice")
 	for asked, other := range map[*server.Server]*server.Server{first: second, second: first} {

@@ -128,7 +128,7 @@ func testPlannedChangesRepeatNoCommand(t *testing.T) {
 	unchanged("opening db0")
 	moveTo(t, first, "db1", master)
 	maintenance := &atollv1.StartMaintenanceRequest{Host: master.Env().Session().Process().Host, Duration: durationpb.New(time.Hour)}
-	clienttest.Succeeds(t)(first.Control().StartMaintenance(t.Context(), maintenance))
+	clienttest.Succeeds(t)(first.Control().Hosts.StartMaintenance(t.Context(), maintenance))
 	eventually(t, "db1 to leave the master", func() bool { return !clienttest.IsOpen(master, "db1") })
 	unchanged("the start of maintenance")
 
@@ -170,7 +170,7 @@ func testEventsKeepToTheirUser(t *testing.T) {
 
 // logInNewUser creates a user, and returns a connection of that user.
 func logInNewUser(t *testing.T, s *server.Server, name string) *redisClient {
-	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "secret"}))
+	clienttest.Succeeds(t)(s.Control().Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "secret"}))
 	c := dialRedis(t, s)
 	c.want("+OK", "AUTH "+name+" secret")
 	return c

@@ -231,7 +231,7 @@ func (c *cluster) mounted(t *testing.T, bucket string, at *server.Server) {
 	b.want(200, "PUT", "dir/k", "put 0")
 	dir := clienttest.Mount(t, at, bucket, "", clienttest.MountPoint(t))
 	defer func() {
-		clienttest.Succeeds(t)(at.Control().UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}))
+		clienttest.Succeeds(t)(at.Control().Mounts.Unmount(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}))
 	}()
 	shell := func(script, want string) {
 		t.Helper()

@@ -19,7 +19,7 @@ func TestImportedKeyWorksAndIsRestored(t *testing.T) {
 		old := startEmpty(t, store)
 		clienttest.Succeeds(t)(old.root.Users.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice"}))
 		request := &atollv1.CreateAccessKeyRequest{User: "alice", Bucket: "site", ImportId: id, ImportSecret: secret}
-		clienttest.WantError(t, old.primary.Control().Authorize(t.Context(), api.Caller{Name: "alice"}, request), atoll.ErrDenied)
+		clienttest.WantError(t, old.primary.Control().Gate.Authorize(t.Context(), api.Caller{Name: "alice"}, request), atoll.ErrDenied)
 		old.alice = old.newKey(t, request)
 		wantEqual(t, "the secret in the response", old.alice.secret, "")
 		for _, bad := range []struct {

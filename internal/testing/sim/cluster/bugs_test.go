@@ -23,8 +23,8 @@ var knownBugs = []struct {
 	{"footer-needs-space", only((*world).crashOnFullDisks).times(2), []patch{{"internal/storage/stream/recover.go", "if extendErrs[k] != nil {", "if BUG && err != nil { r.core.failed(i, errors.New(err.Error())) } else if extendErrs[k] != nil {"}}},
 	{"unopened-handle", only((*world).storm).under("kill"), []patch{
 		{"internal/primary/mediaset/set.go", "func usableOf(", "func (v *Set) All() []*Handle { if BUG { return slices.Collect(maps.Values(v.mu.open)) }; return v.Handles() }\nfunc usableOf("},
-		{"internal/server/service/backend.go", "range b.volumes.Handles() {\n\t\tg.open", "range b.volumes.All() {\n\t\tg.open"},
-		{"internal/server/service/backend.go", "o := g.open[r.ID]; o != nil {", "o := g.open[r.ID]; o != nil && b.volumes.IsPrimary(r.ID) {"},
+		{"internal/server/service/describe.go", "range ds.media.Handles() {\n\t\tg.open", "range ds.media.All() {\n\t\tg.open"},
+		{"internal/server/service/describe.go", "o := g.open[r.ID]; o != nil {", "o := g.open[r.ID]; o != nil && ds.media.IsPrimary(r.ID) {"},
 	}},
 	{"absent-replica", only((*world).failover).times(3).with("replicas=2"), []patch{{"internal/storage/stream/core_recover.go", "&& r.tentative ||", "&& r.tentative && !BUG ||"}}},
 	{"early-answer", only((*world).storm).under("blackout"), []patch{{"internal/storage/stream/core_writer.go", "!(c.cfg.bugs.AckBeforeDurable &&", "!(BUG &&"}}},
