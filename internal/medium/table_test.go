@@ -42,6 +42,7 @@ func written(t *testing.T, m *Medium, ck *checkpoint) (chunks []int, d *draft) {
 func TestChunks(t *testing.T) {
 	const segments = 3*chunkEntries + 10
 	m := fakeOwned(t, segments)
+	m.opts.ManifestAfter = chunkEntries // Every chunk then counts as small, and is written instead of a delta.
 	if got, _ := written(t, m, &checkpoint{mark: Mark{Ordinal: segments, Seq: 9, Bulk: 1}}); len(got) != 4 {
 		t.Fatalf("first manifest writes chunks %v", got)
 	}

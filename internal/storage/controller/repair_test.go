@@ -258,7 +258,7 @@ func TestBalance(t *testing.T) {
 			for _, s := range st.Copysets {
 				if slices.Contains(s.Nodes, n) {
 					sum += bytes[s.ID]
-					list = append(list, catalog.SetBytes{ID: s.ID, Bytes: bytes[s.ID]})
+					list = append(list, catalog.SetBytes{ID: s.ID, Bytes: bytes[s.ID], Single: true}) // A set of one segment moves without a split.
 				}
 			}
 			slices.SortFunc(list, func(a, b catalog.SetBytes) int { return int(b.Bytes - a.Bytes) })
@@ -293,7 +293,7 @@ func TestBalance(t *testing.T) {
 	st = cluster(4)
 	set(st, 1, 1, 2, 3)
 	change(st, 1, func(n *catalog.Node) {
-		n.Report = catalog.NodeReport{Total: 1000, Free: 100, Sets: []catalog.SetBytes{{ID: 1, Bytes: 150}}}
+		n.Report = catalog.NodeReport{Total: 1000, Free: 100, Sets: []catalog.SetBytes{{ID: 1, Bytes: 150, Single: true}}}
 	})
 	if got := show(planRepair(st, noon, 0)); got != "1 1>4 balance" {
 		t.Errorf("got %q", got)

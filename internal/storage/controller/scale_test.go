@@ -196,8 +196,10 @@ func hearReports(t *testing.T, cat *catalog.Catalog, ses *catalog.Session, kv *c
 	const seconds = 60
 	now := time.Now()
 	for s := range seconds {
+		r := report(now.Add(time.Duration(s+1) * time.Second))
+		r.Free -= int64(s+1) * atoll.BlockSize // An idle node would stop reporting.
 		for id := range nodes {
-			if err := cat.ReportNode(t.Context(), ses, atoll.NodeID(id+1), report(now.Add(time.Duration(s+1)*time.Second))); err != nil {
+			if err := cat.ReportNode(t.Context(), ses, atoll.NodeID(id+1), r); err != nil {
 				t.Fatal(err)
 			}
 		}
