@@ -27,8 +27,7 @@ func (a *App) configVerbs() []*cobra.Command {
 		Short: "Change a setting at all servers, without a restart",
 		Long: `Change replica-timeout, repair-after, repair-rate or log-level at all servers.
 The value takes effect immediately, outlasts restarts, and overrides each
-server's own setting until "atoll config unset". Servers of 0.2.0 and older
-ignore it, and those of 0.3.0 ignore replica-timeout.
+server's own setting until "atoll config unset".
 
 min-replicas can only be set here. Writes wait while fewer replicas than that
 can be written. It applies to the media without a minimum of their own, up to

@@ -126,7 +126,7 @@ function clientsCard(element, { name, kind }, signal) {
     const { clients = [], total = 0, unanswered } = await call('InsightService/ListClients', { name }, signal)
     table.setRows(/** @type {Client[]} */ (clients).map((client, index) => ({ ...client, index })))
     missing.hidden = total <= clients.length && !unanswered
-    update(missing, total > clients.length && `${plural(total - clients.length, 'more client')} not listed. `, unanswered && `Missing: the clients of ${unanswered.join(', ')} (no answer, or release 0.1.0).`)
+    update(missing, total > clients.length && `${plural(total - clients.length, 'more client')} not listed. `, unanswered && `Missing: the clients of ${unanswered.join(', ')} (no answer).`)
     if (table.element.parentNode !== element) element.replaceChildren(cardHead('Clients'), table.element, missing)
   })
 }
