@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
@@ -55,19 +57,61 @@ func excused(nodes pacing, replicas []atoll.NodeID, index int, answered uint8, s
 }
 
 // whileWorking returns a context for requests to the replica with an index. It ends once that node has been silent for
-// limit and is not excused, and after wire.MaxQueueTime at the latest. Until then the wait is progress for WhileReading.
+// limit and is not excused, and after wire.MaxQueueTime at the latest. While its peers are silent too, it gets at least
+// atoll.RequestTimeout. Until then the wait is progress for WhileReading.
 func (n *Nodes) whileWorking(ctx context.Context, replicas []atoll.NodeID, index int, limit time.Duration) (context.Context, context.CancelFunc) {
 	began := n.now()
 	return untilIdle(ctx, limit, func() time.Duration {
 		age := n.now() - began
 		silence := min(age, n.silence(replicas[index]))
-		allowed, _ := excused(n, replicas, index, 0, silence)
+		allowed, compared := excused(n, replicas, index, 0, silence)
+		if !compared {
+			allowed = max(allowed, atoll.RequestTimeout)
+		}
 		idle := max(silence-max(allowed-limit, 0), limit+age-wire.MaxQueueTime, 0)
 		if idle < limit {
 			n.noteRead(ctx)
 		}
 		return idle
 	})
+}
+
+// A roll that can wait does so while maxBacklog requests are under way at a node, but for maxRollDelay at most.
+const (
+	maxBacklog   = 8
+	maxRollDelay = time.Minute
+)
+
+// backlogged reports whether a roll from the current segment should wait. When a node returns, all writers want one
+// at once, and each would hold up its writes until the last has its next segment.
+func (w *Writer) backlogged() bool {
+	cur := w.core.cur
+	busy := func(p *progress) bool { return len(p.requests) >= maxBacklog }
+	return w.core.now-cur.opened < maxRollDelay && slices.ContainsFunc(w.seg(cur.no).progress, busy)
+}
+
+// refuses reports whether a node that has lately failed or lost its connection is refusing requests, and if so suspects
+// it. That question costs no disk access, whereas a segment on a dead node costs a file on each of the others.
+func (n *Nodes) refuses(ctx context.Context, id atoll.NodeID) bool {
+	n.mu.RLock()
+	s := n.mu.suspects[id]
+	inDoubt := s != nil && !s.stalled && !s.full && (time.Now().Before(s.until) || n.progressOf(id).failed.Load())
+	n.mu.RUnlock()
+	if !inDoubt {
+		return false
+	}
+	client, remote := n.Remote(id)
+	if !remote {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, briefSilence)
+	defer cancel()
+	_, err := client.Stat(ctx)
+	if isDelay(err) || !errors.Is(err, atoll.ErrUnreachable) && !errors.Is(err, atoll.ErrIdentity) {
+		return false
+	}
+	n.Suspect(id, err)
+	return true
 }
 
 // watched is a node whose durable requests count as its progress.
@@ -81,10 +125,28 @@ func (n *Nodes) watch(id atoll.NodeID, node wire.Node) watched {
 	return watched{node, n, n.progressOf(id)}
 }
 
-// durable runs a request that may be repeated. A process has a bounded number of them at a node, so that its
-// connection keeps room for appends. A node of 0.5.0 drops a request after atoll.RequestTimeout even if it is only
-// busy, and is then asked again.
+// durable runs a request that may be repeated. That of a repair is a retry if the node has left the last one unanswered.
 func (w watched) durable(ctx context.Context, request func() error) error {
+	if !qos.Deferrable(ctx) {
+		return w.await(ctx, request)
+	}
+	again := w.progress.repairLate.Load()
+	if again {
+		if err := w.nodes.retries.Wait(ctx); err != nil {
+			return err
+		}
+	}
+	err := w.await(ctx, request)
+	w.progress.repairLate.Store(errors.Is(err, atoll.ErrTimeout))
+	if again && err == nil {
+		w.nodes.retries.Succeeded()
+	}
+	return err
+}
+
+// await runs a request in its turn. A process has a bounded number of them at a node, so that its connection keeps
+// room for appends. A busy node can time a request out before it begins, and is then asked again.
+func (w watched) await(ctx context.Context, request func() error) error {
 	first := w.nodes.now()
 	select {
 	case w.progress.requests <- struct{}{}:

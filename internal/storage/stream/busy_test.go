@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/qos"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
@@ -170,6 +173,48 @@ func TestWritersShareRetries(t *testing.T) {
 		c.nodes[3].fail(nil)
 		if failed := writeAll(t, writers); failed > 0 {
 			t.Errorf("%d writes failed after the fault", failed)
+		}
+	})
+}
+
+// No segment is made on a server whose connection has ended, and which refuses the next. Once it has restarted, one is.
+func TestDeadNodeCostsNoSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		c.view.dial = func(rec catalog.Node) wire.Node {
+			return wire.NewClient(wire.ClientOptions{Net: hosttest.NewNet(1).Node("here"), Addr: "here:1", Node: rec.ID})
+		}
+		c.view.RemoveLocal(3)
+		c.view.Suspect(3, wire.ErrInterrupted)
+		if manyWriters(t, c, 3); c.segmentsMade() != 3 {
+			t.Errorf("3 media got %d segments", c.segmentsMade())
+		}
+		c.editNode(3, func(n *catalog.Node) { n.Process = atoll.UUID{1} })
+		if !c.view.Whole(catalog.Policy{Replicas: 3}) {
+			t.Error("the node is still suspected after its restart")
+		}
+	})
+}
+
+// Repairs that a node leaves unanswered come no faster than the budget allows.
+func TestRepairsShareRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const extra = 10
+		c := newFakeCluster(t, 3)
+		w := c.writer(nil)
+		mustAppend(t, w, 1, 1)
+		mustClose(t, w)
+		sealed := c.log()[0]
+		node, _ := c.view.Node(3)
+		c.nodes[3].fail(atoll.ErrTimeout)
+		began := time.Now()
+		for range 1 + retryBurst + extra {
+			if node.Seal(qos.WithDeferral(t.Context()), sealed.Seg, 1, sealed.Length) == nil {
+				t.Fatal("the node has answered")
+			}
+		}
+		if took := time.Since(began); took < extra*retryEvery {
+			t.Errorf("all retries came within %v", took)
 		}
 	})
 }

@@ -467,6 +467,9 @@ func (n *fakeNode) List(ctx context.Context, after atoll.SegmentID, max int) ([]
 	return list[:min(max, len(list))], nil
 }
 
+// Stat answers as no node would, so that callers learn only that it was reached.
+func (n *fakeNode) Stat(context.Context) (wire.Stat, error) { return wire.Stat{}, atoll.ErrUnsupported }
+
 func (n *fakeNode) Verify(ctx context.Context, seg atoll.SegmentID) (wire.VerifyResult, error) {
 	p, err := n.get(ctx, "verify", seg, 0)
 	if err != nil {

@@ -382,7 +382,11 @@ func (n *Nodes) doubt(id atoll.NodeID, now time.Time, class Class) (suspect, ful
 		s = *held
 	}
 	n.mu.RUnlock()
-	if !now.Before(s.until) || s.unreachable && n.reaches(n.State().Nodes[id]) {
+	if !now.Before(s.until) {
+		return false, false
+	}
+	rec := n.State().Nodes[id]
+	if restarted := rec.Up && rec.Process != s.process; restarted || s.unreachable && n.reaches(rec) {
 		return false, false
 	}
 	return !s.full, s.full && s.class >= class

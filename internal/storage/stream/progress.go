@@ -45,7 +45,9 @@ type progress struct {
 	appended atomic.Int64  // It last completed an append at this time.
 	unproven atomic.Bool   // The node has refused or stalled since then.
 	failed   atomic.Bool   // The node has not even created a segment since that.
-	requests chan struct{} // It has a token for each request of watched.durable.
+	requests chan struct{} // It has a token for each request of watched.await.
+
+	repairLate atomic.Bool // The last request of a repair has timed out.
 
 	mu struct {
 		sync.Mutex

@@ -3,6 +3,7 @@ package stream
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -83,6 +84,9 @@ func (w *Writer) registerSegment(fx effect) event {
 	ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 	defer cancel()
 	set, size, class, err := w.place(ctx, fx.need)
+	if err == nil && slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return w.opts.Nodes.refuses(ctx, id) }) {
+		set, size, class, err = w.place(ctx, fx.need)
+	}
 	ev := event{kind: evRegistered, seg: fx.seg, nodes: set.Nodes, size: size, class: class, err: err}
 	if err != nil {
 		return ev
@@ -167,7 +171,10 @@ func (w *Writer) create(fx effect) {
 func (w *Writer) sealNodes(fx effect) {
 	s := w.seg(fx.seg)
 	w.wg.Go(func() {
-		n := w.opts.Nodes
+		n, limit := w.opts.Nodes, sealTimeout
+		if !fx.wait { // Nothing waits for these seals, and one that is given up has to be repeated later.
+			limit = 2 * atoll.RequestTimeout
+		}
 		errs := make([]error, len(s.nodes))
 		var all sync.WaitGroup
 		for i, node := range s.nodes {
@@ -175,7 +182,7 @@ func (w *Writer) sealNodes(fx effect) {
 				continue
 			}
 			all.Go(func() {
-				ctx, cancel := n.whileWorking(w.ctx, s.ids, i, sealTimeout)
+				ctx, cancel := n.whileWorking(w.ctx, s.ids, i, limit)
 				defer cancel()
 				if errs[i] = n.watch(s.ids[i], interruptible{node}).Seal(ctx, s.id, w.opts.Epoch, fx.at); errs[i] == nil {
 					n.acknowledged.Store(int64(n.now()))

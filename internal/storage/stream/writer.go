@@ -553,7 +553,7 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	w.register(&ev)
 	if ev.kind == evTick && w.core.short() && ev.now-w.looked > time.Second && ev.now-w.core.cur.opened > shortRoll {
 		w.looked = ev.now
-		ev.whole = w.opts.Nodes.Whole(w.policy()) && w.opts.Nodes.mayReturn()
+		ev.whole = !w.backlogged() && w.opts.Nodes.Whole(w.policy()) && w.opts.Nodes.mayReturn()
 	}
 	w.moveOn(ev)
 	w.core.apply(ev)
@@ -584,7 +584,7 @@ func (w *Writer) moveOn(ev event) {
 	st := w.opts.Nodes.State()
 	busy := w.core.head < w.core.tail || ev.now-w.core.lastUse < lookEvery/2
 	leave := func(s *coreSeg) bool {
-		changed := len(st.CopysetOf(s.id).Moves) > 0 || w.seg(s.no).restarted(st)
+		changed := len(st.CopysetOf(s.id).Moves) > 0 && !w.backlogged() || w.seg(s.no).restarted(st)
 		return changed || busy && writerView{w}.holdsBack(s)
 	}
 	if next := w.core.next; next != nil && next.state != segRegistering && leave(next) {
