@@ -12,10 +12,13 @@ import (
 // etcdMember puts the load of an embedded member of etcd on its machine's disk and processor. The keys stay in the one model.
 type etcdMember struct {
 	log, backend groupCommit
+	lastCommit   time.Duration // The database's last commit took so long.
 }
 
-// backendInterval is how often etcd commits its database while that changes.
-const backendInterval = 100 * time.Millisecond
+// commitPause is the pause between two commits of the database, as kv.commitDatabase chooses it.
+func (e *etcdMember) commitPause() time.Duration {
+	return min(max(100*time.Millisecond, 9*e.lastCommit), 3*time.Second)
+}
 
 // appendToLog returns a channel that is closed once the machine's member has a new entry on its disk.
 func (m *machine) appendToLog() <-chan struct{} {
@@ -28,9 +31,11 @@ func (m *machine) appendToLog() <-chan struct{} {
 	return m.member.log.join(func() {
 		store("etcd's log")
 		m.member.backend.join(func() {
-			time.Sleep(backendInterval)
+			time.Sleep(m.member.commitPause())
+			began := time.Now()
 			store("etcd's pages")
 			store("etcd's root")
+			m.member.lastCommit = time.Since(began)
 		})
 	})
 }
