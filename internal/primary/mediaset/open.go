@@ -172,7 +172,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	v.wg.Go(func() { v.watch(o) })
 }
 
-// awaitRetry makes an open wait for the retry budget if the last one failed. Each costs an epoch and a fence at every
+// awaitRetry makes an open wait for the retry budget if the last one timed out. Each costs an epoch and a fence at every
 // replica, and clients ask again at once.
 func (v *Set) awaitRetry(ctx context.Context, id atoll.MediumID) error {
 	if _, again := v.unopened.Load(id); !again || v.IsForced(id) {
@@ -181,9 +181,10 @@ func (v *Set) awaitRetry(ctx context.Context, id atoll.MediumID) error {
 	return v.nodes.Retries().Wait(ctx)
 }
 
-// noteRetry records the outcome of an open for awaitRetry.
+// noteRetry records the outcome of an open for awaitRetry. A medium that lacks replicas does not count: it can fail for
+// days, and would use up the retries of the others.
 func (v *Set) noteRetry(id atoll.MediumID, err error) {
-	if errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrTimeout) {
+	if errors.Is(err, atoll.ErrTimeout) {
 		v.unopened.Store(id, nil)
 	} else if _, again := v.unopened.LoadAndDelete(id); again && err == nil {
 		v.nodes.Retries().Succeeded()
