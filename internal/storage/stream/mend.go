@@ -203,12 +203,12 @@ func unanswered(err error) bool {
 	return !errors.Is(err, atoll.ErrCorrupt) && slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
-// ifLate returns err if a request went unanswered although its nodes are up, and else nil.
+// ifLate returns err if a request went unanswered although its nodes are up and have not failed, and else nil.
 func (n *Nodes) ifLate(err error, ids ...atoll.NodeID) error {
-	st := n.State()
-	away := func(id atoll.NodeID) bool { return !st.Nodes[id].Up || st.Nodes[id].State == catalog.NodeRemoved }
-	if !unanswered(err) || slices.ContainsFunc(ids, away) {
-		return nil
+	for _, id := range ids {
+		if rec := n.State().Nodes[id]; !unanswered(err) || !rec.Up || rec.State == catalog.NodeRemoved || n.failed(rec) {
+			return nil
+		}
 	}
 	return err
 }
