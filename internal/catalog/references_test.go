@@ -37,7 +37,7 @@ var namingFields = map[string]string{
 var otherTextFields = map[string]string{
 	"AccessKey": "ID Prefix Mirrors Review", "AccessPause": "Only", "Alert": "ID", "Authority": "Hash Cert", "Backup": "CA CAKey", "BackupKey": "Key",
 	"CarriedKey": "ID Secret Prefix", "Certificate": "Server Host By Knows TokenHash Release", "Classes": "Class ColdClass",
-	"Cluster": "Name", "CopyGroup": "Series ID", "Copyset": "Class", "Defect": "Detail", "envelope": "W",
+	"Cluster": "Name", "CopyGroup": "Series ID", "Copyset": "Class", "Damage": "Err", "Defect": "Detail", "envelope": "W",
 	"Event": "Kind Level Text Server Version Address Topic", "formerUser": "Salt", "GoodCopy": "ID", "Healing": "Err", "Lack": "Err",
 	"Machine": "Name Boot", "Medium": "RestoredFrom RestoredCopy", "Mirror": "Name ID Peer Command GivenUp Kept Error Hint RevokedKeys",
 	"MirrorSnapshot": "ID", "Node": "Member Addr Host Rack Path Label Detected", "PendingSnapshot": "ID Base", "Problem": "Code Text Fix",
