@@ -137,7 +137,7 @@ atoll restore photos@empty --yes
 until atoll mount | grep "of the file system"; do sleep 0.1; done
 touch m/underneath || echo refused >&3
 atoll mkdir photos:/d
-until touch m/back; do sleep 0.1; done
+until stat -f -c %T m | grep fuse; do sleep 0.1; done; touch m/back
 atoll umount m; ls m >&3`
 	home := tempDir(t)
 	must(t, errors.Join(os.Chown(home, nobody, nobody), os.Chmod(filepath.Dir(atollPath), 0o755)))
