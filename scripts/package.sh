@@ -12,7 +12,7 @@ repo=$(realpath "$(dirname "$0")/..")
 go=${GO:-go}
 
 # nfpm needs more modules than Atoll does, so it stays out of go.mod.
-nfpm_version=v2.45.2
+nfpm_version=v2.49.2
 nfpm=${NFPM:-${XDG_CACHE_HOME:-$HOME/.cache}/atoll/nfpm-$nfpm_version/nfpm}
 if [ -z "${NFPM:-}" ] && [ ! -x "$nfpm" ]; then
   GOBIN=${nfpm%/*} CGO_ENABLED=0 $go install "github.com/goreleaser/nfpm/v2/cmd/nfpm@$nfpm_version"

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/ast"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/text"
+	"github.com/yuin/goldmark/v2/ast"
+	"github.com/yuin/goldmark/v2/extension"
+	"github.com/yuin/goldmark/v2/parser"
+	"github.com/yuin/goldmark/v2/text"
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/atollstore/atoll/internal/server"
@@ -60,29 +60,23 @@ func manual(t *testing.T) map[string]page {
 
 func parsePage(source []byte) page {
 	p := page{generated: strings.HasPrefix(string(source), generatedMark), blocks: map[string][]string{}}
-	tree := goldmark.New(goldmark.WithExtensions(extension.Table)).Parser().Parse(text.NewReader(source))
+	tree := parser.New(parser.WithExtensions(extension.NewTableParser())).Parse(source)
 	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
 		if !entering {
 			return ast.WalkContinue, nil
 		}
 		switch n := n.(type) {
 		case *ast.Heading:
-			p.anchors = append(p.anchors, anchor(string(n.Lines().Value(source))))
+			p.anchors = append(p.anchors, anchor(text.NewLinesFromSegments(n.Source()).Str(source)))
 		case *ast.Link:
-			p.links = append(p.links, string(n.Destination))
+			p.links = append(p.links, n.Destination.Value(source))
 		case *ast.Image:
-			p.links = append(p.links, string(n.Destination))
+			p.links = append(p.links, n.Destination.Value(source))
 		case *ast.CodeSpan:
-			span := ""
-			for c := n.FirstChild(); c != nil; c = c.NextSibling() {
-				span += string(c.(*ast.Text).Segment.Value(source))
-			}
-			p.spans = append(p.spans, strings.ReplaceAll(span, "\n", " "))
-		case *ast.FencedCodeBlock:
-			language := string(n.Language(source))
-			p.blocks[language] = append(p.blocks[language], string(n.Lines().Value(source)))
+			p.spans = append(p.spans, n.Value.Value(source))
 		case *ast.CodeBlock:
-			p.blocks[""] = append(p.blocks[""], string(n.Lines().Value(source)))
+			language, _ := n.Language(source)
+			p.blocks[language] = append(p.blocks[language], n.Value.Str(source))
 		}
 		return ast.WalkContinue, nil
 	})
