@@ -105,7 +105,7 @@ func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64, quiet b
 			in.mu.Unlock()
 			return 0, err
 		}
-		mem, pages := in.inFlight(at, pages)
+		mem, pages := in.piggybacked.find(at, pages)
 		k := int(min(int64(len(q)), pages*pageSize-off%pageSize))
 		if at < 0 {
 			clear(q[:k])
@@ -195,7 +195,7 @@ func (f *FS) loadPage(ctx context.Context, in *inode, page int64, b []byte) erro
 		clear(b)
 		return nil
 	}
-	if mem, _ := in.inFlight(at, 1); mem != nil {
+	if mem, _ := in.piggybacked.find(at, 1); mem != nil {
 		copy(b, mem)
 	} else if err := f.vol.Read(ctx, b, at*pageSize); err != nil {
 		return readError(err)

@@ -65,7 +65,7 @@
 //	F16 A version has all data that was written before it, synced or not.
 //	F17 While a directory is not locked, its cached range of keys is the same as in the index.
 //	F18 While an extent has pages that the volume may lack, they are read from inode.piggybacked, the
-//	    inode's token is held, and they are not discarded.
+//	    inode's flush lock (its token) is held, and they are not discarded.
 //	F19 A change that a mount has reported as done under a write lease is made before another client
 //	    reads or changes that file, and before a version is taken, or else the mount cannot recover.
 //	F20 A version of an object keeps its key and its data until a call for that key deletes it, and none does

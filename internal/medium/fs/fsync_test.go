@@ -181,7 +181,7 @@ func TestReadsDuringFsync(t *testing.T) {
 		go func() { second <- r.u.Fsync(t.Context(), e.ino) }()
 		synctest.Wait()
 		if len(in.flushing) == 0 || len(second)+len(result) > 0 {
-			t.Error("the token is free, or an fsync has returned")
+			t.Error("the flush lock is free, or an fsync has returned")
 		}
 		release()
 		if no(t, errors.Join(<-result, <-second)); r.f.dirty.bytes.Used() != 0 {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
-	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 // Type bits of a mode.
@@ -70,7 +69,7 @@ type inode struct {
 
 	unfinished *unfinished // an append, or nil
 
-	piggybacked []volume.Run // The extents have these pages, but the volume may not yet (F18).
+	piggybacked piggybackedPages // The extents have these pages, but the volume may not yet (F18).
 
 	writer uint64 // the client whose writes may not be durable; 0 or severalWriters
 	writes uint64 // counts them

@@ -66,7 +66,7 @@ func (f *FS) storedRuns(in *inode, off, size int64) (runs []run) {
 		if err != nil || at < 0 || len(runs) == locate.MaxRuns {
 			return nil
 		}
-		if mem, stored := in.inFlight(at, n); mem != nil || stored < n {
+		if mem, stored := in.piggybacked.find(at, n); mem != nil || stored < n {
 			return nil
 		}
 		runs, page = append(runs, run{at, n}), page+n

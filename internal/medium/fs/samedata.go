@@ -95,7 +95,7 @@ func (f *FS) placeOf(in *inode, page, limit int64) (at, pages int64, err error) 
 		return inMemory, 1, nil
 	}
 	at, pages, err = f.where(in, page, limit)
-	mem, pages := in.inFlight(at, pages)
+	mem, pages := in.piggybacked.find(at, pages)
 	if mem != nil {
 		at = inMemory
 	}

@@ -325,9 +325,9 @@ func (f *FS) writeOrSync(ctx context.Context, ins []*inode, maySync bool) (synce
 	}
 	defer f.releasePieces(pieces)
 	if err == nil && maySync && flights[0].err == nil {
-		if runs := f.piggyback(pieces); runs != nil {
+		if queued := f.queuePages(pieces); queued != nil {
 			defer f.epochs.exit(epoch)
-			return true, f.landAndSync(ins[0], flights[0], pieces, runs)
+			return true, f.commitAndSync(ins[0], flights[0], pieces, queued)
 		}
 	}
 	if err == nil {
