@@ -6,7 +6,7 @@
 // the newest common one and a newer one (source.go), receives the pages in which they differ
 // (receive.go), and publishes the new one by a single change of its record (follow.go).
 //
-// The source's named, protected and released versions come along (versions.go, copyversions.go).
+// The source's named, protected and released versions come along (copyversions.go).
 //
 // The leader runs that at the mirror's interval (run.go); commands run it too, at any server.
 // Nothing relies on there being only one of them: each decision is a compare-and-set of the record,
@@ -34,7 +34,7 @@
 //	MR10 A follower deletes a visible version only if the source of this mirror has listed it since the last change of
 //	    roles, and a later list of the same medium lacks it. A version that the source never had therefore stays.
 //	MR11 Versions pass through a working state only while the record has no progress in it. A version
-//	    becomes visible whole and with its marks, and its failure does not keep a snapshot from arriving.
+//	    becomes visible whole and with its attributes, and its failure does not keep a snapshot from arriving.
 //	MR12 Versions delay a snapshot by about one interval at most, and the first one not at all. They leave a
 //	    quarter of the space free, and no promotion waits for their backlog (versionlimits.go).
 package mirror

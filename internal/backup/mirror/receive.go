@@ -60,7 +60,7 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	versions := g.newCopier(m, index, o, p)
 	if at.Offset == 0 && !m.Full { // Otherwise the working state has a part of the snapshot, or no base is trusted.
 		handled, err := versions.beforeSnapshot(ctx)
-		if at.Bytes += versions.bytes; versions.bytes > 0 {
+		if at.Bytes += versions.received; versions.received > 0 {
 			_, saved := g.changeProgress(ctx, m, index, at.Epoch, func(p *catalog.MirrorProgress) { *p = at })
 			err = cmp.Or(err, saved)
 		}
@@ -92,7 +92,7 @@ func (g *Manager) receiveFromBase(ctx context.Context, m catalog.Mirror, index i
 	if base == 0 && pending.Base != "" {
 		return fmt.Errorf("mirror %q no longer has snapshot %s: %w", m.Name, pending.Base, atoll.ErrConflict)
 	}
-	if err := dropPartial(ctx, o, func(v *medium.Version) bool { return v.Props[propTarget] == pending.ID }); err != nil {
+	if err := dropPartialsOf(ctx, o, pending.ID); err != nil {
 		return err
 	}
 	if err := markOverwritten(ctx, o, base); err != nil {

@@ -159,7 +159,7 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 		}
 		err := g.receive(ctx, m, int(r.Index), o)
 		if errors.Is(err, atoll.ErrNoSpace) { // The parts of versions make way for the snapshot.
-			err = cmp.Or(dropPartial(ctx, o, func(p *medium.Version) bool { return p.Props[propTarget] != r.Receive }), err)
+			err = cmp.Or(dropPartials(ctx, o, func(p partialVersion) bool { return p.target() != r.Receive }), err)
 		}
 		return err
 	case r.Keep != "":
@@ -168,7 +168,7 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	if err := g.applyRole(ctx, m, o, have); err != nil {
 		return err
 	}
-	if err := dropPartial(ctx, o, func(p *medium.Version) bool { return abandoned(m, p) }); err != nil {
+	if err := dropPartials(ctx, o, func(p partialVersion) bool { return p.abandoned(m) }); err != nil {
 		return err
 	}
 	copied := g.cat.State().VersionsForRemotes(o.ID())

@@ -16,10 +16,10 @@ const minStep = time.Second
 
 // stopBy shortens the step, so that it ends at about a deadline.
 func (c *versionCopier) stopBy(deadline time.Time) {
-	c.until = time.Now().Add(min(max(time.Until(deadline), minStep), receiveTime))
+	c.stopAt = time.Now().Add(min(max(time.Until(deadline), minStep), receiveTime))
 }
 
-func (c *versionCopier) timeIsUp() bool { return !time.Now().Before(c.until) }
+func (c *versionCopier) timeIsUp() bool { return !time.Now().Before(c.stopAt) }
 
 // sighting says when a server began to receive a snapshot.
 type sighting struct {
@@ -42,15 +42,15 @@ var errNoHeadroom = fmt.Errorf("versions are copied only while a quarter of this
 
 // hasHeadroom reports whether the medium may receive versions.
 func (c *versionCopier) hasHeadroom() bool {
-	if account := quota.Of(c.o); account.Limited() {
+	if account := quota.Of(c.local); account.Limited() {
 		if total, free := account.Space(); free < total/4 {
 			return false
 		}
 	}
 	var held int64
-	for _, n := range c.g.cat.State().Nodes {
+	for _, n := range c.manager.cat.State().Nodes {
 		held += max(n.Report.Held(), 0)
 	}
-	total, free := c.o.Volume().Space()
+	total, free := c.local.Volume().Space()
 	return free >= min(total/4, held/3) // The total also has the space that other programs use on the disks.
 }

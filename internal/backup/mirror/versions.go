@@ -18,8 +18,8 @@ import (
 	"github.com/atollstore/atoll/internal/primary/ingest"
 )
 
-// A follower copies the source's marked versions: those that are named, protected or released. This file
-// compares the two lists of versions, and copyversions.go transfers the pages. All state is in properties of versions.
+// This file compares the source's list of versions with the follower's; copyversions.go explains what a follower does with
+// the result. All state is in properties of versions.
 const (
 	propPrefix = "atoll.mirror-"
 	// propMedia, on a snapshot, has the IDs of the mirror's media in the cluster that made it. Releases
@@ -27,7 +27,7 @@ const (
 	propMedia = propPrefix + "media"
 	// propOrigin, on a copy, has the ID of the version.
 	propOrigin = propPrefix + "origin"
-	// propShared says in which mirror, and since which change of its roles, the source has listed this version (MR10).
+	// propShared has the term in which the source has last listed this version; see versionCopier.term.
 	propShared = propPrefix + "shared"
 )
 
@@ -128,7 +128,7 @@ func (src sourceVersions) common(m catalog.Mirror, id atoll.MediumID, st medium.
 	return numbers
 }
 
-// missing returns the marked versions that are not in common, oldest first.
+// missing returns the named, protected or released versions that are not in common, oldest first.
 func (src sourceVersions) missing(common map[string]uint64) (list []*atollv1.Version) {
 	for id, v := range src {
 		marked := v.Name != "" || v.Protected || v.Release
@@ -167,11 +167,11 @@ func copyProps(v *atollv1.Version) map[string]string {
 	return props
 }
 
-// applyMarks gives the versions that both clusters have the source's names, memos, protection and release.
+// applyAttributes gives the versions that both clusters have the source's names, memos, protection and release.
 // It reports whether it has changed st. It replaces properties, and does not change them in place.
 //
 // A lock does not become a protection, because after a promotion nothing would end that.
-func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *medium.State) (changed bool) {
+func (src sourceVersions) applyAttributes(term string, id atoll.MediumID, st *medium.State) (changed bool) {
 	names := map[string]bool{}
 	var own []*medium.Version
 	release := st.Release
@@ -187,7 +187,7 @@ func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *mediu
 		}
 		changed = changed || v.Name != theirs.Name || v.Memo != theirs.Memo
 		v.Name, v.Memo, names[theirs.Name] = theirs.Name, theirs.Memo, true
-		changed = setProp(v, propShared, tenure) || changed
+		changed = setProp(v, propShared, term) || changed
 		changed = followProtection(v, theirs.Protected && !theirs.OnlyLocked) || changed
 		if theirs.Release {
 			st.Release = v.Number
@@ -239,11 +239,11 @@ func followProtection(v *medium.Version, protected bool) (changed bool) {
 
 // removed returns the numbers of the versions that the source has had and deleted, except those that
 // were protected in this cluster (MR10).
-func (src sourceVersions) removed(tenure string, id atoll.MediumID, st medium.State) (numbers []uint64) {
+func (src sourceVersions) removed(term string, id atoll.MediumID, st medium.State) (numbers []uint64) {
 	for i := range st.Versions {
 		v := &st.Versions[i]
 		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[ingest.PropMirrorProtected] == ""
-		if !v.Hidden() && v.Props[propShared] == tenure && src[localID(id, v)] == nil && !protectedHere {
+		if !v.Hidden() && v.Props[propShared] == term && src[localID(id, v)] == nil && !protectedHere {
 			numbers = append(numbers, v.Number)
 		}
 	}

@@ -75,7 +75,7 @@ func lockedAtSource(until time.Time) (sourceVersions, medium.State) {
 func TestLockDoesNotBecomeProtection(t *testing.T) {
 	src, st := lockedAtSource(time.Now().Add(time.Hour))
 	protects := func() bool {
-		src.applyMarks("tenure", 1, &st)
+		src.applyAttributes("term", 1, &st)
 		return st.Versions[0].Flags&medium.FlagProtected != 0
 	}
 	if protects() {
