@@ -250,11 +250,8 @@ func transient(err error) bool {
 // resumable reports whether the partial version of a transfer that has failed is worth keeping. What does not exist may be
 // only the base, which another sync has just replaced. If it is the version itself, removeDeleted drops the partial one.
 func resumable(err error) bool {
-	return transient(err) || errors.Is(err, errNotOffered) || errors.Is(err, atoll.ErrNotExist)
+	return transient(err) || errors.Is(err, atoll.ErrConflict) || errors.Is(err, atoll.ErrNotExist)
 }
-
-// errNotOffered says that a server of an earlier release has answered. The next snapshot tries again.
-var errNotOffered = fmt.Errorf("the server does not send versions: %w", atoll.ErrUnsupported)
 
 // transferStart says where the transfer of a version begins.
 type transferStart struct {
@@ -289,9 +286,6 @@ func (c *versionCopier) transfer(ctx context.Context, v *atollv1.Version, opts v
 	in, err := c.peer.openPages(ctx, &atollv1.GetMirrorPagesRequest{
 		Name: c.mirror.Name, Id: c.mirror.ID, Index: int32(c.index), Snapshot: versionRef(v), Base: versionRef(start.base), Offset: start.offset,
 	})
-	if errors.Is(err, atoll.ErrConflict) {
-		return 0, errNotOffered
-	}
 	if err != nil {
 		return 0, err
 	}
