@@ -21,7 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// withSmallSite runs a test with a server that keeps 16 visited media open, and has so many closed volumes.
+// withSmallSite runs a test with a server that keeps 16 transient media open, and has so many closed volumes.
 func withSmallSite(t *testing.T, volumes int, body func(t *testing.T, s *site, names []string)) {
 	tiertest.Standard(t)
 	virtualtest.Run(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestRuleOverManyMedia(t *testing.T) {
 			s.ok(s.api.Remotes.UpdateRemoteRule(t.Context(), &atollv1.UpdateRemoteRuleRequest{Name: "all", Run: true}))
 			s.awaitRun(between)
 		})
-		if split := s.splitEvents(); most > s.Media().MaxVisited()+6 || len(split) > 0 {
+		if split := s.splitEvents(); most > s.Media().MaxTransient()+6 || len(split) > 0 {
 			t.Errorf("the second run had %d media open; events: %q", most, split)
 		}
 
@@ -116,7 +116,7 @@ func TestRuleOverManyMedia(t *testing.T) {
 			t.Errorf("a restore as of the future: %v", err)
 		}
 		fresh.finish(fresh.api.Remotes.RestoreFromRemote(t.Context(), &atollv1.RestoreFromRemoteRequest{Remote: "vault", Live: true, At: timestamppb.New(between)}))
-		if open := len(fresh.Media().Handles()); open > fresh.Media().MaxVisited()+4 {
+		if open := len(fresh.Media().Handles()); open > fresh.Media().MaxTransient()+4 {
 			t.Errorf("the restore has left %d media open", open)
 		}
 		if fresh.sum(names[1]) != first {

@@ -374,7 +374,7 @@ func (r *Runner) run(ctx context.Context, j *job) error {
 	case catalog.JobCopy:
 		return r.copy(ctx, store, j)
 	case catalog.JobRestore:
-		return r.restore(mediaset.AsVisit(ctx), store, j)
+		return r.restore(mediaset.AsTransient(ctx), store, j)
 	case catalog.JobVerify:
 		return r.verify(ctx, store, j)
 	case catalog.JobPrune:

@@ -6,13 +6,22 @@ import (
 	"time"
 )
 
-// Replies leave at the end of a round, so many commands that are each too short to pause would still keep all clients
-// waiting. A round therefore has a time budget. When that is used up, commands on data join a backlog, with which the next
-// rounds begin. Other commands, such as PING, still run at once.
+// A round is one pass of the event loop: it runs the commands that have arrived, and then sends all their replies. Many
+// commands that are each too short to pause would therefore keep all clients waiting. So a round has a time budget:
+//
+//	within budget  Commands run as they are parsed.
+//	overtime       A connection whose next command reads, writes or publishes joins the backlog, and the command stays
+//	               in its input. Other commands, such as PING, still run.
+//
+// Each round begins with the backlog, in which the databases alternate.
+//
+// For example, 100 clients of database A each send a command that takes 1 ms, and then one client of B sends a GET. The
+// first round runs about 20 of A's commands, and sends their replies. The second begins with one of A's and with B's GET,
+// and goes on with A's. So B waits for two rounds, and not for all of A's commands.
 
 const (
 	roundBudget = 20 * time.Millisecond
-	// clockEvery is how many commands run between two looks at the clock, unless one of them is a job.
+	// clockEvery is how many commands run between two readings of the clock. A job, which may be long, counts as that many.
 	clockEvery = 8
 )
 
@@ -21,7 +30,7 @@ type backlog struct {
 	queue     []deferred
 	budget    time.Duration
 	begun     time.Time // The round's commands began at this time.
-	unclocked int       // So many commands have run since the last look at the clock.
+	unclocked int       // So many commands have run since the clock was last read.
 	overtime  bool      // The round has used up its budget.
 }
 
@@ -39,30 +48,35 @@ func (b *backlog) charge(commands int) {
 	}
 }
 
-// runBacklog starts a round's budget and spends it on the backlog. Databases take turns, and the connections of each keep
-// their order.
+// runBacklog starts a round's budget and spends it on the backlog.
 func (l *loop) runBacklog() {
 	b := &l.backlog
 	b.begun, b.unclocked, b.overtime = l.now, 0, false
 	if len(b.queue) == 0 {
 		return
 	}
-	queue, ahead := b.queue, map[alias]int{}
-	for i, d := range queue {
-		as := alias{d.c.user, d.c.dbName}
-		queue[i].rank = ahead[as]
-		ahead[as]++
-	}
-	slices.SortStableFunc(queue, func(x, y deferred) int { return cmp.Compare(x.rank, y.rank) })
+	queue := b.queue
+	interleaveDatabases(queue)
 	for b.queue = nil; len(queue) > 0 && !b.overtime; queue = queue[1:] {
 		queue[0].resume()
 		l.overlapFullRound()
 	}
-	b.queue = slices.Concat(queue, b.queue)
+	b.queue = slices.Concat(queue, b.queue) // Those that have just been deferred again come last.
 }
 
-// defersRequest reports whether a request has to wait for a later round, and is to stay in the input. A request with a
-// draft cannot be parsed again.
+// interleaveDatabases puts the first connection of each database first, then the second of each, and so on.
+func interleaveDatabases(queue []deferred) {
+	ahead := map[alias]int{}
+	for i, d := range queue {
+		database := alias{d.c.user, d.c.dbName}
+		queue[i].rank = ahead[database]
+		ahead[database]++
+	}
+	slices.SortStableFunc(queue, func(x, y deferred) int { return cmp.Compare(x.rank, y.rank) })
+}
+
+// defersRequest reports whether a request has to wait for a later round, and is to stay in the input. One that is
+// forwarded does not wait. Nor does one whose large value has already left the input, since it cannot be parsed again.
 func (c *conn) defersRequest(name []byte) bool {
 	if !c.l.backlog.overtime || c.far != nil || c.long.coming != nil {
 		return false
@@ -80,8 +94,8 @@ func (c *conn) defers() bool {
 	return c.deferred
 }
 
-// endAwayInTime is endAway within a round's budget, for a connection that has waited for the turn of its database. All of
-// those come back at once.
+// endAwayInTime is endAway within a round's budget, for a connection that has waited outside the loop for its database's
+// lock. All such connections return together when the lock is released, and could overrun a round.
 func (c *conn) endAwayInTime(then func()) {
 	b := &c.l.backlog
 	resume := func() { c.endAway(then); b.charge(1) }

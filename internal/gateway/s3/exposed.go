@@ -8,7 +8,14 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// No restore makes an object public that was private or absent just before. This file has what restores need for that.
+// An object's ACL is stored with the object, in its label, so a restore would bring back an ACL that has been withdrawn.
+// This file lets restores keep one rule: an object is public afterwards only if its key was public just before.
+//
+// For example, a version has "a", "b" and "c" with the ACL public-read. Since then, "b" was made private and "c" was
+// deleted. Before the restore, EachExposed finds "b" and "c". After it, and before any client is served, MakePrivate
+// takes their ACLs away. A restore that cannot read the current objects uses BlockPublicObjects instead.
+//
+// The functions on rules take the JSON of Rules, as a medium's record stores it.
 
 // AllowsPublicObjects reports whether ACLs make objects public under a bucket's stored rules.
 func AllowsPublicObjects(rules string) bool {
@@ -37,15 +44,15 @@ func BlockPublicObjects(rules string) (string, error) {
 
 func (l label) hasPublicACL() bool { return slices.Contains(l.headers, pair{headerACL, aclPublic}) }
 
-// EachExposed calls found for each object that has the ACL public-read in then, and is missing or lacks that ACL in now.
-// A now of nil has no objects. It stops at the first error.
-func EachExposed(ctx context.Context, then, now *fs.Client, found func(key string, ino uint64) error) error {
-	w := &walker{store: store{then}, ctx: ctx, from: "\x00", skipTrash: true}
+// EachExposed calls found for each object that a restore of version would make public: it has the ACL public-read there,
+// and is missing or lacks that ACL in current. A current of nil has no objects. It stops at the first error.
+func EachExposed(ctx context.Context, version, current *fs.Client, found func(key string, ino uint64) error) error {
+	w := &walker{store: store{version}, ctx: ctx, from: "\x00", skipTrash: true}
 	w.visit = func(key string, stored *fs.Object) error {
 		if l, err := decodeLabel(stored.Label); err != nil || !stored.IsKey() || !l.hasPublicACL() { // A damaged label makes nothing public.
 			return nil
 		}
-		if now != nil && (store{now}).isPublic(key) {
+		if current != nil && (store{current}).isPublic(key) {
 			return nil
 		}
 		return found(key, stored.Ino)
@@ -53,7 +60,8 @@ func EachExposed(ctx context.Context, then, now *fs.Client, found func(key strin
 	return w.run()
 }
 
-// isPublic reports whether a key certainly has the ACL public-read. Damage must not keep a restore from repairing it.
+// isPublic reports whether a key certainly has the ACL public-read. An object that cannot be read counts as private, since
+// an error would prevent the restore that repairs it.
 func (s store) isPublic(key string) bool {
 	o, err := s.findKey(key)
 	if err == nil {
@@ -72,7 +80,8 @@ func MakePrivate(c *fs.Client, inodes []uint64) error {
 	return c.SyncObjects()
 }
 
-// RenewedDirLabel returns the label of a directory's key that a restore puts again now. It has no ACL.
+// RenewedDirLabel returns the label for a directory's key, such as "photos/", that a restore puts again: the old one
+// without its ACL, and with the present time.
 func RenewedDirLabel(text string) string {
 	l, err := decodeLabel(PrivateLabel(text))
 	if err != nil {

@@ -35,6 +35,6 @@
 //	P7  No write to a write-ahead log is durable before the pages that Piggyback took
 //	    before it began: it shares their entry of the volume's log, or follows them.
 //
-// Locks: FS.deferral, FS.log or piggyback.turn (channels), FS.mu or piggyback.mu; the last
+// Locks: FS.deferral, FS.log or piggyback.writing (channels), FS.mu or piggyback.mu; the last
 // two are for memory work only. Each file has one writer at a time.
 package pebblefs

@@ -64,7 +64,7 @@ type FS struct {
 	closing  atomic.Bool  // expendable files cannot be written
 	squeezed atomic.Int64 // when a write last needed the last reserve, in Unix nanoseconds
 
-	piggyback piggyback
+	piggyback pageQueue
 
 	mu struct {
 		sync.RWMutex // memory work only; guards inodes too
@@ -101,7 +101,7 @@ func Open(ctx context.Context, vol *volume.Volume, opts Options) (*FS, error) {
 	fs.failure = newFailure(opts.Log, opts.Failed)
 	fs.deferral.sem = semaphore.NewWeighted(allWriters)
 	fs.deferral.on.Store(opts.Deferred && !vol.ReadOnly())
-	fs.piggyback.turn = make(chan struct{}, 1)
+	fs.piggyback.writing = make(chan struct{}, 1)
 	fs.mu.locks = map[string]bool{}
 	fs.mu.landed.L = &fs.mu.RWMutex
 	fs.alive, fs.abort = context.WithCancel(volume.Admitted(context.Background()))

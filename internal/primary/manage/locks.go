@@ -80,7 +80,7 @@ func (rm *Remover) RecallObjectLock(ctx context.Context, rec catalog.Medium) err
 	}
 	limited, cancel := context.WithTimeout(ctx, recallTimeout)
 	defer cancel()
-	o, err := rm.media.Visit(limited, rec)
+	o, err := rm.media.AcquireTransient(limited, rec)
 	switch {
 	case err == nil:
 		o.Release()

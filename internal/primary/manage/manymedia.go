@@ -101,14 +101,14 @@ func (vs *Versions) TakesLargeSnapshot() bool { return vs.largeCalls.Load() > 0 
 func (s *largeSnapshot) attempt(ctx context.Context) (changed []int, err error) {
 	together, closed, err := s.outdated(ctx)
 	// Clients open and close media during the first pass, which can be long.
-	for pass := 0; pass < 2 && err == nil && len(closed) > s.vs.media.MaxVisited(); pass++ {
+	for pass := 0; pass < 2 && err == nil && len(closed) > s.vs.media.MaxTransient(); pass++ {
 		s.takeEach(ctx, closed)
 		together, closed, err = s.outdated(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(closed) <= s.vs.media.MaxVisited() {
+	if len(closed) <= s.vs.media.MaxTransient() {
 		together = append(together, closed...)
 	}
 	slices.Sort(together)
@@ -169,7 +169,7 @@ func (s *largeSnapshot) takeClosed(ctx context.Context, rec catalog.Medium) (*at
 	ctx, cancel := context.WithTimeout(ctx, mediaset.SnapshotLimit(1))
 	defer cancel()
 	defer s.vs.stats.Timed(rec.Kind, "backup")()
-	o, err := s.vs.media.Visit(ctx, rec)
+	o, err := s.vs.media.AcquireTransient(ctx, rec)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -163,7 +163,7 @@ func (rm *Remover) DeleteVolume(ctx context.Context, r *atollv1.DeleteVolumeRequ
 			if n := rm.exports.CountClients(ctx, rec.Name); n > 0 {
 				return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", naming.Called(rec), n, atoll.ErrBusy), "disconnect its clients first")
 			}
-			o, err := rm.media.Visit(ctx, rec) // Only an open medium reports its size.
+			o, err := rm.media.AcquireTransient(ctx, rec) // Only an open medium reports its size.
 			if err == nil {
 				out.Bytes = rm.logBytes(rec)
 				o.Release()

@@ -126,7 +126,7 @@ func (vs *Versions) createVersions(ctx context.Context, recs []catalog.Medium, r
 		}
 	}()
 	for _, rec := range recs {
-		o, err := vs.media.Visit(ctx, rec)
+		o, err := vs.media.AcquireTransient(ctx, rec)
 		if err != nil {
 			return nil, err
 		}

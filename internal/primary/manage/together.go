@@ -22,7 +22,7 @@ const parallelProbes = 16
 // version or an error for each medium. If media work alone but not together, their versions are of
 // different instants and have no group.
 func (vs *Versions) SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error) {
-	if len(media) > vs.media.MaxVisited() {
+	if len(media) > vs.media.MaxTransient() {
 		return vs.snapshotMany(ctx, media, memo, props)
 	}
 	return vs.snapshotOpen(ctx, media, memo, props)
@@ -102,7 +102,7 @@ func (vs *Versions) snapshot(ctx context.Context, media []catalog.Medium, memo s
 // SnapshotForRemote makes a version of each medium, however many they are, or fails. The next copy deletes leftovers.
 func (vs *Versions) SnapshotForRemote(ctx context.Context, media []catalog.Medium, remote string) ([]*atollv1.Version, error) {
 	memo, props := "for remote "+remote, map[string]string{medium.PropForRemote: remote}
-	if len(media) <= vs.media.MaxVisited() {
+	if len(media) <= vs.media.MaxTransient() {
 		return vs.snapshot(ctx, media, memo, props)
 	}
 	versions, errs := vs.snapshotMany(ctx, media, memo, props)

@@ -47,7 +47,7 @@ type Versions struct {
 // Use opens a volume that this server may deal with and hands it to fn, unless an
 // import to it is under way.
 func Use(ctx context.Context, media *mediaset.Set, rec catalog.Medium, fn func(*mediaset.Handle) error) error {
-	o, err := media.Visit(ctx, rec)
+	o, err := media.AcquireTransient(ctx, rec)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func describeVersion(rec catalog.Medium, v medium.Version, last, release uint64,
 // ListVersions lists a medium's versions, at its primary.
 func (vs *Versions) ListVersions(ctx context.Context, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
 	return route.AtPrimary(ctx, vs.calls, r, func(rec catalog.Medium) (*atollv1.ListVersionsResponse, error) {
-		o, err := vs.media.Visit(ctx, rec)
+		o, err := vs.media.AcquireTransient(ctx, rec)
 		if mediaset.Unopenable(err) && !r.Exact {
 			return vs.listUnopenable(ctx, rec, r, err)
 		}
@@ -314,7 +314,7 @@ func (vs *Versions) deleteVersions(ctx context.Context, o *mediaset.Handle, list
 
 // UseVersions is Use for an fn that leaves the working state alone, which a mirror allows too.
 func UseVersions(ctx context.Context, media *mediaset.Set, rec catalog.Medium, fn func(*mediaset.Handle) error) error {
-	o, err := media.Visit(ctx, rec)
+	o, err := media.AcquireTransient(ctx, rec)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@
 //   - A medium in use is not closed for a rename, a removal or a replacement. One in the
 //     trash is opened only for a check or to reclaim its space.
 //   - When memory is short, each open closes the media that have had no user for longest (evict.go).
-//     Media that were opened only for a short task close first, and few of them stay open (visit.go).
+//     Media that were opened only for a short task close first, and few of them stay open (transient.go).
 //   - Two databases swap names only while both are closed (swap.go).
 //   - Whoever replaces a medium's contents in several steps takes it with Handle.Exclusive. With Rollback,
 //     that ends whole or not at all, also by a crash or the loss of the lease (exclusive.go, rollback.go).

@@ -76,23 +76,23 @@ func (v *Set) evictionCandidates() []*Handle {
 	return idle[:len(idle)-kept]
 }
 
-// idleMedia returns the media without users: those that were only visited, and then the others, each with the
+// idleMedia returns the media without users: the transient ones, and then the others, each with the
 // least recently used first. v.mu is held.
 func (v *Set) idleMedia() []*Handle {
-	var visited, acquired []*Handle
+	var transient, acquired []*Handle
 	for _, o := range v.mu.open {
 		switch {
 		case o.refs > 0 || !o.usable() || o.Import() != nil:
 		case o.acquired:
 			acquired = append(acquired, o)
 		default:
-			visited = append(visited, o)
+			transient = append(transient, o)
 		}
 	}
 	byUse := func(a, b *Handle) int { return cmp.Or(a.idle.Compare(b.idle), cmp.Compare(a.id, b.id)) }
-	slices.SortFunc(visited, byUse)
+	slices.SortFunc(transient, byUse)
 	slices.SortFunc(acquired, byUse)
-	return append(visited, acquired...)
+	return append(transient, acquired...)
 }
 
 // removeUnused takes a medium out of the set, unless it has got a user or has left meanwhile.

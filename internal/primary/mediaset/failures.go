@@ -249,7 +249,7 @@ func (v *Set) reopen(ctx context.Context, id atoll.MediumID, f mediumFailure) {
 		v.failures.clear(id)
 	case v.Has(id):
 	default:
-		if o, err := v.Visit(ctx, rec); err == nil { // The open records the outcome.
+		if o, err := v.AcquireTransient(ctx, rec); err == nil { // The open records the outcome.
 			o.Release()
 		}
 	}

@@ -31,8 +31,8 @@ type Handle struct {
 
 	// Set.mu guards the fields below.
 	refs      int
-	users     int64 // users counts the calls of Acquire and Visit.
-	acquired  bool  // Acquire has returned the handle, not only Visit.
+	users     int64 // users counts the calls of Acquire and AcquireTransient.
+	acquired  bool  // Acquire has returned the handle, so it is not transient.
 	guards    []*Guard
 	movable   int        // movable counts the refs that can follow a handover.
 	idle      time.Time  // idle is when refs last fell to 0.

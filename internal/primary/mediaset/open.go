@@ -30,13 +30,13 @@ const (
 
 // Acquire opens a volume, or shares the open one. The caller releases it with Release.
 func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) {
-	if ctx.Value(visitKey{}) != nil {
-		return v.Visit(ctx, rec)
+	if ctx.Value(transientKey{}) != nil {
+		return v.AcquireTransient(ctx, rec)
 	}
 	return v.acquireFor(ctx, rec, true)
 }
 
-// acquireFor is Acquire for a client, or else for a visit.
+// acquireFor is Acquire for a client, or else AcquireTransient.
 func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (*Handle, error) {
 	retried := false
 	for {

@@ -29,7 +29,7 @@ func (o *Handle) Unchanged(ctx context.Context, base medium.Version) (same bool,
 func (o *Handle) sameContents(ctx context.Context, kind catalog.MediumKind, number uint64) (bool, error) {
 	var engines [2]Engine
 	for i, name := range []string{fmt.Sprintf("%s@%d", o.Name(), number), o.Name()} {
-		h, err := o.set.OpenEngineByName(AsVisit(ctx), kind, name)
+		h, err := o.set.OpenEngineByName(AsTransient(ctx), kind, name)
 		if err != nil {
 			return false, err
 		}

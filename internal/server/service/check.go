@@ -79,7 +79,7 @@ func gone(ctx context.Context, cat *catalog.Catalog, id atoll.MediumID) (catalog
 
 // Check does what CheckVolume wants of a medium that is this server's.
 func (ch *Checker) Check(ctx context.Context, rec catalog.Medium, readAll bool) (*atollv1.CheckVolumeResponse, error) {
-	o, err := ch.media.Visit(ctx, rec)
+	o, err := ch.media.AcquireTransient(ctx, rec)
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func (svc *insightService) GetMediumHealth(ctx context.Context, r *atollv1.GetMe
 		ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 		defer cancel()
 		out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
-		o, err := svc.media.Visit(ctx, rec)
+		o, err := svc.media.AcquireTransient(ctx, rec)
 		if err == nil {
 			defer o.Release()
 			err = cmp.Or(o.Medium().Err(), o.Slot().Err())

@@ -130,7 +130,7 @@ func (svc *trashService) RestoreTrash(ctx context.Context, r *atollv1.RestoreTra
 		}
 		svc.log.Info("medium restored from the trash", "medium", m.ID, "name", m.Name)
 		resume()
-		svc.records.NoteRecord(ctx, m)
+		svc.records.LogClosed(ctx, m)
 		return svc.describer.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
 	})
 }

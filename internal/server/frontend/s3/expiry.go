@@ -96,7 +96,7 @@ func (f *Frontend) expire(ctx context.Context, names map[string]bool) {
 			f.expiry.note(name)
 			continue
 		}
-		unfinished, err := f.gateway.Expire(context.WithValue(mediaset.AsVisit(ctx), upkeepKey{}, true), name, f.expiry.clock)
+		unfinished, err := f.gateway.Expire(context.WithValue(mediaset.AsTransient(ctx), upkeepKey{}, true), name, f.expiry.clock)
 		failed := err != nil && !errors.Is(err, atoll.ErrNotExist) && !errors.Is(err, atoll.ErrReadOnly) && ctx.Err() == nil
 		if failed || unfinished && err == nil {
 			f.expiry.note(name)

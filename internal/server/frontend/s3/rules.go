@@ -52,7 +52,7 @@ func (f *Frontend) ExpiringObjects(ctx context.Context, m catalog.Medium, lifecy
 	if err := cmp.Or(err, mediaset.RefuseReceiving(m)); err != nil {
 		return nil, err
 	}
-	e, err := f.gateway.PreviewLifecycle(mediaset.AsVisit(ctx), bucket, lifecycle)
+	e, err := f.gateway.PreviewLifecycle(mediaset.AsTransient(ctx), bucket, lifecycle)
 	if err != nil {
 		return nil, err
 	}

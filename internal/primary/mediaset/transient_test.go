@@ -9,27 +9,27 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-func (s *testServer) visit(rec catalog.Medium) *Handle {
+func (s *testServer) transient(rec catalog.Medium) *Handle {
 	s.t.Helper()
-	o, err := s.Visit(s.t.Context(), rec)
+	o, err := s.AcquireTransient(s.t.Context(), rec)
 	s.want(err, nil)
 	return o
 }
 
 // A walk over more media than can be open keeps few open, and closes none that a client has used.
-func TestVisitsDisplaceNoClient(t *testing.T) {
+func TestScanDisplacesNoClient(t *testing.T) {
 	simulate(t, func(ctx context.Context, s *testServer) {
 		used, shared := s.create("used", catalog.KindVolume), s.create("shared", catalog.KindVolume)
 		s.acquire(used).Release()
-		s.visit(used).Release()
-		s.visit(shared).Release()
+		s.transient(used).Release()
+		s.transient(shared).Release()
 		s.acquire(shared).Release()
 		for i := range s.opts.Memory.MaxMedia() + 1 {
-			o, err := s.Acquire(AsVisit(ctx), s.create(fmt.Sprint("volume", i), catalog.KindVolume))
+			o, err := s.Acquire(AsTransient(ctx), s.create(fmt.Sprint("volume", i), catalog.KindVolume))
 			s.want(err, nil)
 			o.Release()
 			open := len(s.Handles()) + len(s.Closing())
-			s.check(open == 2+min(i+1, s.MaxVisited()), fmt.Sprintf("%d media are open after visit %d", open, i))
+			s.check(open == 2+min(i+1, s.MaxTransient()), fmt.Sprintf("%d media are open after medium %d", open, i))
 		}
 		s.check(s.Has(used.ID) && s.Has(shared.ID), "a client's medium was closed")
 	})
@@ -38,11 +38,11 @@ func TestVisitsDisplaceNoClient(t *testing.T) {
 func TestReleaseAndClose(t *testing.T) {
 	simulate(t, func(ctx context.Context, s *testServer) {
 		rec := s.create("volume", catalog.KindVolume)
-		epoch := s.visit(rec).ReleaseAndClose()
+		epoch := s.transient(rec).ReleaseAndClose()
 		head, err := s.cat.Head(ctx, rec.ID)
 		s.check(err == nil && epoch != 0 && head.Epoch == epoch && head.Process.IsZero(), fmt.Sprintf("epoch %d, head %+v: %v", epoch, head, err))
 
-		o := s.visit(rec)
+		o := s.transient(rec)
 		s.acquire(rec).Release()
 		s.check(o.ReleaseAndClose() == 0 && s.Has(rec.ID), "a medium that a client may have changed counts as unchanged")
 	})
