@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -25,11 +26,12 @@ func shell(t *testing.T, dir, script string) string {
 
 // A mount, with the lease or without, holds the upper directory of an overlay.
 func TestOverlayUpper(t *testing.T) {
-	f, near := mountedWithLease(t)
+	f, _ := mounted(t)
+	_, exclusive := mountedWith(t, newVolume(t), fs.Options{}, Options{Exclusive: true})
 	if text, _ := os.ReadFile("/proc/filesystems"); !strings.Contains(string(text), "overlay") {
 		tiertest.NotApplicable(t, "the kernel has no overlayfs")
 	}
-	for name, m := range map[string]*Mount{"near": near, "far": far(t, f)} {
+	for name, m := range map[string]*Mount{"exclusive": exclusive, "far": far(t, f)} {
 		lower, merged, at := t.TempDir(), t.TempDir(), m.Dir()+"/"+name
 		shell(t, lower, "mkdir -p d "+at+"/upper "+at+"/work; echo 1 >a; echo 2 >b; echo 3 >c; echo 4 >d/e")
 		no(t, unix.Mount("overlay", merged, "overlay", 0, "lowerdir="+lower+",upperdir="+at+"/upper,workdir="+at+"/work"))
@@ -48,7 +50,7 @@ func TestChattr(t *testing.T) {
 	if _, err := exec.LookPath("chattr"); err != nil {
 		t.Skip("needs chattr")
 	}
-	f, near := mountedWithLease(t)
+	f, near := mounted(t)
 	other := far(t, f)
 	shell(t, near.Dir(), "mkdir d; echo 1 >i; echo 1 >a; chattr +i i d")
 	shell(t, other.Dir(), "chattr +a a")

@@ -20,7 +20,7 @@ import (
 // everywhere mounts a new file system twice on its owner's machine and on two others.
 func everywhere(t *testing.T) []string {
 	t.Helper()
-	f, first := mountedWithLease(t)
+	f, first := mounted(t)
 	second, err := New(f, t.TempDir(), Options{Name: "second"})
 	no(t, err)
 	t.Cleanup(func() { no(t, second.Abort()) })

@@ -15,8 +15,7 @@ import (
 )
 
 // A relay and its server put messages of their own between those of FUSE: a request or an answer
-// with a reserved number, and JSON as its body. A server without them answers ENOSYS, and a
-// relay that sends no hello gets none.
+// with a reserved number, and JSON as its body.
 //
 //	relay: hello             after INIT: I can pause
 //	server: refused          in the place of INIT's answer, if this mount or another is exclusive
@@ -37,14 +36,14 @@ import (
 //	relay: result            of a call
 //	relay: relock            the mirror has lost its locks
 //
-// Any other mount gets read leases if its hello or resume has "leases". Its relay then subtracts the round trip from
+// Any other mount gets read leases. Its relay subtracts the round trip from
 // each timeout. A ticket or a bye with "uncached" says that the kernel uses no lease any more. A timeout on the
 // attributes in the answer to CREATE is a lease for the relay itself, and says that the file has no extended attributes.
 //
 //	server: revoke           a call with a notice for the kernel; none comes after stop
 //	relay: result            of that call
 //
-// If the hello or resume also has "creates", the relay gets two more leases of its own:
+// The relay gets two more leases of its own:
 //
 //   - A timeout on the attributes in the answer to MKDIR is a read lease on the new directory. A timeout on the name in
 //     the answer to CREATE renews the lease on its directory, if the relay still has that.
@@ -107,6 +106,7 @@ type controlMessage struct {
 	Notice []byte      `json:"notice,omitempty"`
 	Lock   *mirrorCall `json:"lock,omitempty"`
 
+	// Every hello and resume has Leases and Creates. Only release 0.5.0 reads them.
 	Leases   bool `json:"leases,omitempty"`
 	Creates  bool `json:"creates,omitempty"`
 	Uncached bool `json:"uncached,omitempty"`
@@ -162,7 +162,7 @@ func parseControl(p []byte, header int) (c controlMessage, err error) {
 
 // presentTicket asks the server of a new connection to resume a mount.
 func presentTicket(conn net.Conn, t *ticket) error {
-	reported := *t // The mount may have begun without a relay, or with an older one.
+	reported := *t // The mount may have begun without a relay.
 	reported.Init = withPageSize(t.Init)
 	request := controlMessage{Kind: kindResume, Ticket: &reported, Leases: true, Creates: true}.request()
 	if len(request) > maxMessage {
@@ -191,8 +191,8 @@ func awaitControl(conn net.Conn, kind string) (c controlMessage, err error) {
 		return c, unreachable(err)
 	}
 	size := int(binary.NativeEndian.Uint32(p))
-	if replyError(p) != 0 || size < replyHeader || size > maxMessage {
-		return c, fmt.Errorf("the server runs an older release: %w", ErrNotResumable)
+	if size < replyHeader || size > maxMessage {
+		return c, fmt.Errorf("the server's answer has %d bytes: %w", size, ErrNotResumable)
 	}
 	p = make([]byte, size-replyHeader)
 	if _, err := io.ReadFull(conn, p); err != nil {

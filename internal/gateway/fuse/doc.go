@@ -13,9 +13,7 @@
 //
 // An exclusive mount, and a local one of a version, has the lease instead. Its kernel caches
 // everything for a second at a time (expiry.go), and opens, closes and locks files without a
-// request. A mount that release 0.3.0 or earlier has made may have the lease beside other clients.
-// Their changes are taken from its caches by a notice before their call returns, and their locks
-// are taken there for them (locks.go).
+// request. The locks of a version's other mounts are taken in that kernel for them (locks.go).
 //
 // A mount can pause, and resume at another server or in another process (pause.go,
 // holder.go). After a crash it replays its journal there (journal.go, checkpoint.go, replay.go,

@@ -11,7 +11,6 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -67,49 +66,21 @@ func TestCacheEndsWithLease(t *testing.T) {
 	wantAnswers(t, calls, false)
 }
 
-// When a change returns, a kernel that could not be notified has nothing cached to answer from.
+// When a change returns, the kernel of an exclusive mount that was cut has nothing cached to answer from.
 func TestChangeOutwaitsUnreachableCache(t *testing.T) {
 	tiertest.Standard(t)
-	for name, fault := range map[string]func(*moving){
-		"paused":    func(m *moving) { m.pause() },
-		"restarted": func(m *moving) { m.p.restart(); m.pause() },
-		"cut":       func(m *moving) { no(m.p.t, m.Cut()) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			p, begun := newPrimary(t), time.Now()
-			m := p.mount(false, Options{sharedLease: true})
-			calls := cachedCalls(t, m.Dir())
-			wantAnswers(t, calls, true)
-			maxDelivery := time.Since(begun) // A busy machine delays the start of the kernel's timeouts.
-			fault(m)
-			c := p.f.Attach(fs.ClientOptions{})
-			defer c.Close()
-			_, err := c.Make(fs.Root, "new", fs.Make{})
-			no(t, err)
-			if m.paused != nil { // Calls now fail instead of waiting.
-				m.paused.Cut()
-				m.paused = nil
-			}
-			<-time.After(maxDelivery)
-			wantAnswers(t, calls, false)
-		})
-	}
-}
-
-// A read that waits in a pause sees a change even if that has kept the file's size and time.
-func TestReadDuringPauseSeesChange(t *testing.T) {
-	tiertest.Standard(t)
-	p := newPrimary(t)
-	lease, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
-	reader, writer := startScript(t, lease.Dir()), startScript(t, other.Dir())
-	reader.says("echo old >data; touch -d @1 data; exec 3<data; cat data", "old")
-	expired := time.After(atoll.MountCacheTime + 100*time.Millisecond)
-	lease.pause()
-	writer.says("echo new 1<>data; touch -d @1 data", "")
-	<-expired
-	reader.begin("read -u 3 line; echo $line")
-	no(t, lease.resume(true))
-	reader.expect("new")
+	p, begun := newPrimary(t), time.Now()
+	m := p.mount(false, Options{Exclusive: true})
+	calls := cachedCalls(t, m.Dir())
+	wantAnswers(t, calls, true)
+	maxDelivery := time.Since(begun) // A busy machine delays the start of the kernel's timeouts.
+	no(t, m.Cut())
+	c := p.f.Attach(fs.ClientOptions{})
+	defer c.Close()
+	_, err := c.Make(fs.Root, "new", fs.Make{})
+	no(t, err)
+	<-time.After(maxDelivery)
+	wantAnswers(t, calls, false)
 }
 
 func TestRelayShortensTimeouts(t *testing.T) {

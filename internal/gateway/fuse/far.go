@@ -482,13 +482,6 @@ func (r *relay) keepForRecovery() bool {
 // control takes a control message of the server. What it asks for may wait for answers that come
 // behind it.
 func (r *relay) control(p []byte) error {
-	if replyError(p) != 0 { // an older server
-		r.offer(controlMessage{Unsupported: true, Reason: "the server runs an older release"})
-		if isClosed(r.m.pausing) {
-			return fmt.Errorf("the server cannot pause a mount: %w", atoll.ErrUnsupported)
-		}
-		return nil
-	}
 	c, err := parseControl(p, replyHeader)
 	switch {
 	case err != nil:
@@ -498,7 +491,10 @@ func (r *relay) control(p []byte) error {
 	case c.Kind == kindRevoke && !r.stopping.Load():
 		r.revoke(c)
 	case c.Kind == kindCheckpoint:
-		r.offer(c)
+		select {
+		case r.checkpoints <- c:
+		default: // An answer waits already.
+		}
 	case c.Kind == kindRefused: // Only an exclusive mount, this or another, makes a primary refuse a new one.
 		r.refusal = fs.ErrExclusive
 		if r.lease {
@@ -514,14 +510,6 @@ func (r *relay) control(p []byte) error {
 		})
 	}
 	return nil
-}
-
-// offer passes on the answer to a checkpoint, unless one waits already.
-func (r *relay) offer(c controlMessage) {
-	select {
-	case r.checkpoints <- c:
-	default:
-	}
 }
 
 // run does what a server calls for.

@@ -40,7 +40,7 @@ func TestWatchdog(t *testing.T) {
 
 func TestBlockedRequestHoldsUpNoOther(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mountCounted(t, false, Options{})
+	m := p.mountCounted(t, Options{})
 	no(t, errors.Join(unix.Mkdir(m.Dir()+"/a", 0o755), unix.Mkdir(m.Dir()+"/b", 0o755)))
 	made, looked := make(chan error, 1), make(chan error, 1)
 	m.count(func() {

@@ -31,7 +31,7 @@ func lockOf(in *gofuse.LkIn) fs.Lock {
 func (r *raw) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	l, err := r.c.LockedBy(r.waits, r.node(in.NodeId), lockOf(in))
+	l, err := r.c.LockedBy(r.node(in.NodeId), lockOf(in))
 	if err != nil {
 		return lockStatus(err, cancel)
 	}
@@ -107,8 +107,8 @@ func (r *raw) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	r.c.Unlock(r.node(in.NodeId), in.Fh)
 }
 
-// mirror takes the locks of other machines' programs on the owner's own mount, so that its
-// kernel keeps them and the programs there apart.
+// mirror takes the locks of a version's other mounts on a mount with the lease, so that its
+// kernel keeps their programs and its own apart.
 type mirror struct {
 	dir   string
 	mu    sync.Mutex
@@ -162,7 +162,7 @@ func (m *mirror) lock(k mirrored, l fs.Lock) error {
 	}
 	if !there {
 		var err error
-		if fd, err = m.file(k.Ino, k.Flock); err != nil {
+		if fd, err = m.file(k.Ino); err != nil {
 			return err
 		}
 		m.files[k] = fd
@@ -196,8 +196,8 @@ func setLock(fd int, l fs.Lock) error {
 	return unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &k)
 }
 
-// file opens an inode by its number: it may have lost its name.
-func (m *mirror) file(ino uint64, flock bool) (int, error) {
+// file opens an inode by its number.
+func (m *mirror) file(ino uint64) (int, error) {
 	const kernelHandle = 0x81 // FILEID_INO64_GEN: number and generation
 	var h [12]byte
 	binary.NativeEndian.PutUint32(h[0:], uint32(ino>>32))
@@ -207,13 +207,6 @@ func (m *mirror) file(ino uint64, flock bool) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	access := unix.O_RDWR
-	if flock { // A program that is open for writing cannot be run.
-		access = unix.O_RDONLY
-	}
-	fd, err := unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), access|unix.O_CLOEXEC|unix.O_NONBLOCK)
-	if errors.Is(err, unix.EISDIR) || errors.Is(err, unix.EROFS) {
-		fd, err = unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK)
-	}
+	fd, err := unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK)
 	return fd, errors.Join(err, unix.Close(at))
 }

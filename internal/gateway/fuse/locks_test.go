@@ -20,7 +20,7 @@ func opened(t *testing.T, path string) int {
 
 // Locks keep out programs on other machines, in both directions, and end with their files.
 func TestLocks(t *testing.T) {
-	f, near := mountedWithLease(t)
+	f, near := mounted(t)
 	one, two := far(t, f), far(t, f)
 	dirs := []string{near.Dir(), one.Dir(), two.Dir()}
 	no(t, os.WriteFile(near.Dir()+"/x", []byte("text"), 0o644))
@@ -85,23 +85,15 @@ func TestLocks(t *testing.T) {
 	no(t, errors.Join(unix.Close(a), unix.Close(b)))
 }
 
-// A holder that asks about its own range does not pass the lock to a waiter on the mount with the lease.
-func TestGetLockKeepsLock(t *testing.T) {
-	f, near := mountedWithLease(t)
-	holder, waiter := opened(t, far(t, f).Dir()+"/x"), opened(t, near.Dir()+"/x")
-	fcntl := func(fd, cmd int, kind int16) error {
-		return unix.FcntlFlock(uintptr(fd), cmd, &unix.Flock_t{Type: kind, Len: 10})
-	}
-	no(t, fcntl(holder, unix.F_OFD_SETLK, unix.F_WRLCK))
-	got := make(chan error, 1)
-	go func() { got <- fcntl(waiter, unix.F_OFD_SETLKW, unix.F_RDLCK) }()
-	for range 100 {
-		no(t, fcntl(holder, unix.F_OFD_GETLK, unix.F_WRLCK))
-		no(t, fcntl(holder, unix.F_OFD_GETLK, unix.F_RDLCK))
-	}
-	if len(got) > 0 {
-		t.Error("the waiter has the lock too")
-	}
-	no(t, fcntl(holder, unix.F_OFD_SETLK, unix.F_UNLCK))
-	no(t, errors.Join(<-got, unix.Close(holder), unix.Close(waiter)))
+// The kernel of a version's local mount keeps its own locks, and those of the other mounts too.
+func TestLocksInVersion(t *testing.T) {
+	p := newVersionPrimary(t)
+	near, other := startScript(t, p.mount(false, Options{ReadOnly: true}).Dir()), startScript(t, p.mount(true, Options{ReadOnly: true}).Dir())
+	near.says("exec 3<d/a; flock 3", "")
+	other.says("exec 3<d/a; flock -n 3; echo $?", "1")
+	near.says("flock -u 3", "")
+	other.says("flock -n 3; echo $?", "0")
+	near.says("flock -n 3; echo $?", "1")
+	other.says("flock -u 3", "")
+	near.says("flock -n 3; echo $?", "0")
 }

@@ -70,8 +70,6 @@ type Options struct {
 	far   bool   // the kernel is another machine's
 	meant string // the directory that Replace moves it to
 	fence *fence // of Replace
-
-	sharedLease bool // Tests make a mount as release 0.3.0 did: the first at the primary has the lease.
 }
 
 func (o *Options) defaults(dir string) {

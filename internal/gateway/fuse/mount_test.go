@@ -26,12 +26,6 @@ func mounted(t testing.TB) (*fs.FS, *Mount) {
 	return mountedWith(t, newVolume(t), fs.Options{ReadLeases: true}, Options{Name: "files"})
 }
 
-// mountedWithLease is mounted for a mount that release 0.3.0 has made, with the cache lease beside other clients.
-func mountedWithLease(t testing.TB) (*fs.FS, *Mount) {
-	t.Helper()
-	return mountedWith(t, newVolume(t), fs.Options{ReadLeases: true}, Options{Name: "files", sharedLease: true})
-}
-
 // onBothKinds runs a test on a default mount and on an exclusive one.
 func onBothKinds(t *testing.T, test func(*testing.T, *Mount)) {
 	for name, o := range map[string]Options{"default": {}, "exclusive": {Exclusive: true}} {

@@ -48,7 +48,7 @@ func TestNewFileShowsChanges(t *testing.T) {
 	const capsName = "security.capability"
 	caps := []byte{0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
 	p := newPrimary(t)
-	creator, other := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	creator, other := p.mountCounted(t, Options{}), p.mount(true, Options{})
 	for n, m := range []string{creator.Dir(), other.Dir()} {
 		no(t, withFile(numbered(creator.Dir(), n), unix.O_WRONLY|unix.O_CREAT, func(fd int) error {
 			var st unix.Stat_t

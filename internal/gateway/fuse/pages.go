@@ -119,7 +119,7 @@ func (p *pageCache) begin(node uint64, from int64) *invalidation {
 		defer close(i.done)
 		kernel := &notifier{send: func(notice []byte) unix.Errno { return s.link.revoke(s.raw.ctx(), notice) }}
 		switch kernel.InodeNotify(node, from, 0) {
-		case gofuse.OK, gofuse.ENOENT, gofuse.ENOSYS: // A relay of release 0.2.0 takes no such notices.
+		case gofuse.OK, gofuse.ENOENT:
 		default:
 			i.status = gofuse.EIO
 		}

@@ -55,6 +55,22 @@ func (p *primary) restart() {
 	p.open()
 }
 
+// newVersionPrimary serves a version that has the file d/a.
+func newVersionPrimary(t *testing.T) *primary {
+	h, p := newHistory(t), &primary{t: t}
+	h.backup("monday", "text")
+	vol, end, err := h.v.Version(t.Context(), h.names["monday"])
+	no(t, err)
+	p.f, err = fs.Open(t.Context(), vol, fs.Options{Medium: 1, Version: 1})
+	no(t, err)
+	t.Cleanup(func() {
+		no(t, p.f.Close(context.Background()))
+		p.served.Wait()
+		no(t, end(context.Background()))
+	})
+	return p
+}
+
 func connPair(t testing.TB) (near, far net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	no(t, err)
@@ -168,7 +184,7 @@ func (s *script) says(line, want string) {
 func TestResume(t *testing.T) {
 	tiertest.Standard(t)
 	p := newPrimary(t)
-	mounts := []*moving{p.mount(false, Options{sharedLease: true}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{RemoteUser: &RemoteUser{}})}
+	mounts := []*moving{p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{RemoteUser: &RemoteUser{}})}
 	var shells []*script
 	for i, m := range mounts {
 		shells = append(shells, startScript(t, m.Dir()))
@@ -185,7 +201,7 @@ func TestResume(t *testing.T) {
 		}
 		for _, s := range shells {
 			s.expect(fmt.Sprint(round, " ", 1100<<10))
-			s.says("for f in ../d?/lock; do flock -n $f true; echo $?; done", "1 1 1 1")
+			s.says("for f in ../d?/lock; do flock -n $f true; echo $?; done", "1 1 1")
 		}
 	}
 	for i, s := range shells {
@@ -194,26 +210,18 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// The kernel with the lease drops what others have changed in its pause, before it grants their locks
-// or answers statfs.
-func TestResumeDropsCaches(t *testing.T) {
-	for _, remote := range []bool{false, true} {
-		p := newPrimary(t)
-		lease, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
-		reader, writer := startScript(t, lease.Dir()), startScript(t, other.Dir())
-		const look = "cat data; ls; test -e new; echo $?; test -e old; echo $?"
-		reader.says("echo 1 >data; touch old lock; "+look, "1 data lock old 1 0")
-		writer.says("exec 3<lock; flock 3", "")
-		reader.says("exec 3<lock; flock -n 3; echo $?", "1")
-		lease.pause()
-		writer.says("echo 2 1<>data; mv old new; flock -u 3", "")
-		p.restart()
-		other.pause()
-		no(t, errors.Join(lease.resume(remote), other.resume(true)))
-		barrier := map[bool]string{false: "flock 3; ", true: "stat -f . >/dev/null; "}[remote]
-		reader.says(barrier+look, "2 data lock new 0 1")
-		writer.says("echo 3 1<>data; mv new old", "")
-		reader.says(look, "3 data lock old 1 0")
+// The session of a mount of release 0.3.0, with the lease but not exclusive, ends instead of resuming.
+func TestSharedLeaseIsNotResumed(t *testing.T) {
+	f, o := newPrimary(t).f, Options{}
+	c := f.Attach(fs.ClientOptions{Session: &fs.SessionOptions{}})
+	c.Lease(func() {})
+	c.Suspend()
+	id, err := c.Park(nil)
+	no(t, err)
+	o.defaults("")
+	_, err = newResponder(f, o, link{}, &ticket{Format: ticketFormat, Session: id, Root: o.Root, Lease: true})
+	if !errors.Is(err, ErrNotResumable) || c.HasLease() {
+		t.Errorf("the resume returns %v; the session has the lease: %v", err, c.HasLease())
 	}
 }
 
@@ -255,10 +263,10 @@ func TestResumeInVersion(t *testing.T) {
 	s.says("cat ../../tuesday/d/a; echo; cat a", "new old")
 }
 
-// After a crash of the primary a paused mount with the lease is refused, and its programs get errors.
+// After a crash of the primary a paused exclusive mount is refused, and its programs get errors.
 func TestResumeAfterCrash(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mount(false, Options{sharedLease: true})
+	m := p.mount(false, Options{Exclusive: true})
 	s := startScript(t, m.Dir())
 	s.says("exec 3>file; echo kept >&3", "")
 	m.pause()
@@ -279,21 +287,21 @@ func TestResumeAfterCrash(t *testing.T) {
 	startScript(t, p.mount(false, Options{}).Dir()).says("cat file", "kept") // A pause makes it durable.
 }
 
-// A relay that has the lease and does not answer loses it.
+// A relay that has the lease of a version and does not answer loses it, and so holds up no lock for long.
 func TestSilentRelayLosesLease(t *testing.T) {
 	tiertest.Extended(t)
-	p := newPrimary(t)
-	m := p.mount(false, Options{sharedLease: true})
+	p := newVersionPrimary(t)
+	m := p.mount(false, Options{ReadOnly: true})
 	m.pause()
 	conn := p.dial(Options{})
 	defer conn.Close()
 	no(t, presentTicket(conn, m.paused.ticket))
-	c := p.f.Attach(fs.ClientOptions{})
-	_, err := c.Make(fs.Root, "a", fs.Make{})
-	no(t, err)
-	if p.served.Wait(); !c.Lease(func() {}) {
-		t.Error("the lease is not free")
+	c, lock := p.f.Attach(fs.ClientOptions{}), fs.Lock{Kind: fs.WriteLock, Flock: true}
+	if err := c.Lock(t.Context(), fs.Root, lock, nil); err != fs.ErrLocked {
+		t.Errorf("a lock that the relay's kernel may have: %v", err)
 	}
+	p.served.Wait()
+	no(t, c.Lock(t.Context(), fs.Root, lock, nil))
 }
 
 // A holder gives up when its mount has waited too long.

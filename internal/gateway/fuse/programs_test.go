@@ -50,7 +50,7 @@ print(maps[-1][0])`)
 // SQLite's locks leave the cached pages of a sole mount, and a reader's do while nobody changes the file.
 func TestLocksKeepPages(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mountCounted(t, false, Options{})
+	m := p.mountCounted(t, Options{})
 	keepsPages := func(line string) {
 		shell(t, m.Dir(), line+"; cat a")
 		m.count(func() { shell(t, m.Dir(), line) })
@@ -209,13 +209,6 @@ func TestCreateAndRemoveEverywhere(t *testing.T) {
 		defer unix.Unlink(dir + "/lock")
 		return withFile(dir+"/lock", unix.O_RDWR|unix.O_CREAT|unix.O_TRUNC, func(int) error { return nil })
 	})
-}
-
-// A lock on a program keeps no mount from running it, not even one of release 0.3.0.
-func TestLockedProgramRuns(t *testing.T) {
-	p := newPrimary(t)
-	first, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
-	shell(t, other.Dir(), "cp /bin/true program; flock program "+first.Dir()+"/program")
 }
 
 // The pause of the first mount at the primary delays no lock of another.

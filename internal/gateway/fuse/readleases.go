@@ -117,9 +117,6 @@ func (r *raw) removeName(dir uint64, name string, remove func(uint64, string) er
 
 // revoke has the relay give its kernel a notice. Unlike call, it leaves a slow relay its connection.
 func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
-	if !c.leases.Load() {
-		return unix.ENOSYS
-	}
 	id, result := c.calls.begin()
 	_ = c.send(controlMessage{Kind: kindRevoke, Call: id, Notice: notice}.reply(), nil) // A failed send closes the connection.
 	select {

@@ -24,7 +24,6 @@ func always() bool { return true }
 type countedRelay struct {
 	net.Conn
 	*moving
-	old      bool        // The relay does not ask for read leases, like those of release 0.2.0.
 	silent   atomic.Bool // The results of calls are lost.
 	requests [64]atomic.Int64
 	early    atomic.Int64 // Nobody waits for these requests, and the other counts leave them out.
@@ -42,14 +41,11 @@ func (c *countedRelay) Write(p []byte) (int, error) {
 	} else if c.silent.Load() && bytes.Contains(p, []byte(kindResult)) {
 		return len(p), nil
 	}
-	if c.old {
-		p = bytes.Replace(p, []byte(`"leases"`), []byte(`"unused"`), 1)
-	}
 	return c.Conn.Write(p)
 }
 
-func (p *primary) mountCounted(t *testing.T, old bool, o Options) *countedRelay {
-	c := &countedRelay{Conn: p.dial(o), moving: &moving{p: p, o: o}, old: old}
+func (p *primary) mountCounted(t *testing.T, o Options) *countedRelay {
+	c := &countedRelay{Conn: p.dial(o), moving: &moving{p: p, o: o}}
 	var err error
 	c.Mount, err = Relay(c, t.TempDir(), o)
 	no(t, err)
@@ -95,21 +91,15 @@ func TestRereadNeedsNoRequests(t *testing.T) {
 	first := p.mount(false, Options{})
 	shell(t, first.Dir(), "mkdir -p a/b; echo 1 >a/x; echo 2 >a/b/y")
 	for _, o := range []Options{{}, {RemoteUser: &RemoteUser{}}} {
-		m := p.mountCounted(t, false, o)
+		m := p.mountCounted(t, o)
 		m.awaitCount(t, 0, func() { shell(t, m.Dir(), `test "$(grep -rh . a | sort | xargs)" = "1 2"`) })
-	}
-	old := p.mountCounted(t, true, Options{})
-	for range 4 {
-		if old.count(func() { no(t, unix.Access(old.Dir()+"/a/x", unix.F_OK)) }) == 0 {
-			t.Fatal("a relay that cannot revoke leases has got one")
-		}
 	}
 }
 
 func TestRereadRenewsEachNameWithOneRequest(t *testing.T) {
 	tiertest.Standard(t)
 	const files, forRoot = 20, 4
-	m := newPrimary(t).mountCounted(t, false, Options{})
+	m := newPrimary(t).mountCounted(t, Options{})
 	for n := range files {
 		no(t, putByte(numbered(m.Dir(), n), n))
 	}
@@ -134,7 +124,7 @@ func TestFirstReadNeedsOneRequestForAFile(t *testing.T) {
 	p.restart() // The next opening knows of no recent changes, which would prevent leases.
 	const forDirectories = 40
 	eventually(t, func() error { // On a busy machine, leases may expire during any one try.
-		m := p.mountCounted(t, false, Options{})
+		m := p.mountCounted(t, Options{})
 		if n := m.count(func() { shell(t, m.Dir(), "grep -rc '' t") }); n > files+forDirectories {
 			return fmt.Errorf("%d files have taken %d requests", files, n)
 		}
@@ -146,7 +136,7 @@ func TestChangeRevokesLeasesOfListing(t *testing.T) {
 	p := newPrimary(t)
 	shell(t, p.mount(false, Options{}).Dir(), "mkdir d; echo 1 >d/changed; echo 1 >d/removed")
 	p.restart() // The next opening knows of no recent changes, which would prevent leases.
-	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	reader, writer := p.mountCounted(t, Options{}), p.mount(true, Options{})
 	shell(t, writer.Dir(), "touch first") // The first change waits for the leases of the last opening.
 	shell(t, reader.Dir(), "ls d")
 	shell(t, writer.Dir(), "echo 22 >d/changed; rm d/removed")
@@ -175,7 +165,7 @@ func TestListingOfBusyDirGivesLeasedAttributes(t *testing.T) {
 }
 
 func TestCreateNeedsFewRequests(t *testing.T) {
-	m, n := newPrimary(t).mountCounted(t, false, Options{}), 0
+	m, n := newPrimary(t).mountCounted(t, Options{}), 0
 	dir := m.Dir() + "/a/b/c/d"
 	no(t, os.MkdirAll(dir, 0o755))
 	m.awaitCount(t, 5, func() { // They are LOOKUP, CREATE, WRITE, SETATTR and perhaps GETATTR of the directory.
@@ -189,7 +179,7 @@ func TestCreateNeedsFewRequests(t *testing.T) {
 
 func TestChangeRevokesReadLeases(t *testing.T) {
 	p := newPrimary(t)
-	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	reader, writer := p.mountCounted(t, Options{}), p.mount(true, Options{})
 	renamed := counter{"renamed", func(d string, n int) error { // The reader's own rename takes the lease along.
 		own := reader.Dir() + "/renamed"
 		if n == 0 {
@@ -221,7 +211,7 @@ func TestChangeOutwaitsReadLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPrimary(t)
-			m, begun := p.mountCounted(t, false, Options{}), time.Now()
+			m, begun := p.mountCounted(t, Options{}), time.Now()
 			no(t, putByte(m.Dir()+"/x", 0))
 			stat := func() error { return unix.Stat(m.Dir()+"/x", new(unix.Stat_t)) }
 			m.awaitCount(t, 0, func() { no(t, stat()) })

@@ -127,7 +127,7 @@ func TestExportedChangesAreDurable(t *testing.T) {
 // The primary answers each lookup and each change.
 func TestExportedMountHasNoEarlyAnswers(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mountCounted(t, false, Options{Flags: FlagNFSExport})
+	m := p.mountCounted(t, Options{Flags: FlagNFSExport})
 	const files = 10
 	no(t, os.Mkdir(m.Dir()+"/d", 0o755))
 	m.count(func() {
@@ -159,7 +159,7 @@ func TestExportedListingGivesSameHandle(t *testing.T) {
 	// The next opening knows of no recent changes, which would prevent leases.
 	p.restart()
 	eventually(t, func() error { // On a busy machine, leases may expire during any one try.
-		m := p.mountCounted(t, false, o)
+		m := p.mountCounted(t, o)
 		shell(t, m.Dir(), "ls d")
 		m.count(func() {
 			if got := handleOf(t, m.Dir()+"/d/a"); !slices.Equal(got.Bytes(), want.Bytes()) {

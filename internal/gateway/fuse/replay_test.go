@@ -55,7 +55,7 @@ func newCrashing(t *testing.T, lease bool) *crashing {
 }
 
 func (p *primary) mountCrashing(t *testing.T, lease bool, o Options) *crashing {
-	o.sharedLease = lease
+	o.Exclusive = lease
 	return p.mount(!lease, o).crashing(t)
 }
 
@@ -131,6 +131,17 @@ func (c *crashing) beginRecovery() *responder {
 func (p *primary) crash() {
 	p.f.Abort()
 	p.open()
+}
+
+// read returns a short file of the root as the primary has it.
+func (p *primary) read(name string) string {
+	c, buf := p.f.Attach(fs.ClientOptions{}), make([]byte, 100)
+	defer c.Close()
+	a, err := c.Lookup(fs.Root, name)
+	no(p.t, err)
+	n, err := c.Peek(p.t.Context(), a.Ino, buf[:a.Size], 0)
+	no(p.t, err)
+	return string(buf[:n])
 }
 
 // tree describes all that is below a directory.
@@ -221,8 +232,10 @@ func TestReplayAgainstLocal(t *testing.T) {
 			no(t, c.reconnect())
 			no(t, <-done)
 		}
-		want := tree(t, local)
-		if !maps.Equal(tree(t, dir), want) || !maps.Equal(tree(t, c.p.mount(true, Options{}).Dir()), want) {
+		want, got := tree(t, local), tree(t, dir)
+		no(t, c.Abort()) // An exclusive mount would keep the next one out.
+		<-c.over
+		if !maps.Equal(got, want) || !maps.Equal(tree(t, c.p.mount(true, Options{}).Dir()), want) {
 			t.Error("the mount or the file system differs from the local one")
 		}
 		no(t, c.p.f.Check(t.Context()))
@@ -257,8 +270,8 @@ func TestReplayAppliesOnce(t *testing.T) {
 			t.Fatalf("change %d: %v", i, err)
 		}
 	}
-	if got, err := os.ReadFile(c.p.mount(true, Options{}).Dir() + "/b"); string(got) != "onetwo" {
-		t.Errorf("the file has %q, %v", got, err)
+	if got := c.p.read("b"); got != "onetwo" {
+		t.Errorf("the file has %q", got)
 	}
 }
 
@@ -274,36 +287,23 @@ func TestRecoverFilesAndLocks(t *testing.T) {
 	no(t, c.p.f.Check(t.Context()))
 }
 
-// A mount undoes nothing that another client has written since. The one with the lease is refused.
+// A mount undoes nothing that another client has written since.
 func TestRecoveryAfterOthers(t *testing.T) {
-	for what, c := range map[string]struct {
-		lease   bool
-		line    string
-		resumed bool
-	}{
-		"a write":   {false, "echo mine 1<>file", true},
-		"a lock":    {false, "exec 3<file; flock 3", true},
-		"the lease": {true, "cat file >/dev/null", false},
-		"a reader":  {false, "cat file >/dev/null", true},
-	} {
+	for what, line := range map[string]string{"a write": "echo mine 1<>file", "a lock": "exec 3<file; flock 3", "a reader": "cat file >/dev/null"} {
 		t.Run(what, func(t *testing.T) {
-			m := newCrashing(t, c.lease)
+			m := newCrashing(t, false)
 			s := startScript(t, m.Dir())
 			s.says("echo none >file; sync .", "")
 			m.stopCheckpoints()
 			m.stopCheckpoints = func() {}
-			s.says(c.line, "")
+			s.says(line, "")
 			other := m.p.f.Attach(fs.ClientOptions{})
 			file, err := other.Lookup(fs.Root, "file")
 			no(t, errors.Join(err, other.Write(t.Context(), file.Ino, []byte("their"), 0, false), other.Fsync(t.Context(), file.Ino)))
 			m.disconnect()
 			m.p.crash()
-			if err = m.resume(false); (err == nil) != c.resumed || err != nil && !errors.Is(err, ErrNotResumable) {
-				t.Fatalf("resumed: %v", err)
-			}
-			if c.resumed {
-				s.says("cat file", "their")
-			}
+			no(t, m.resume(false))
+			s.says("cat file", "their")
 			startScript(t, m.p.mount(true, Options{}).Dir()).says("cat file", "their")
 		})
 	}
@@ -343,7 +343,9 @@ func TestReplayOfCopies(t *testing.T) {
 			c.disconnect()
 			c.p.crash()
 			no(t, c.reconnect())
-			startScript(t, c.p.mount(true, Options{}).Dir()).says("cat b", "old")
+			if got := c.p.read("b"); got != "old\n" {
+				t.Errorf("after %q the copy has %q", line, got)
+			}
 		}
 	}
 }

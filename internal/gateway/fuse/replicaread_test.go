@@ -50,16 +50,16 @@ func TestRoundTripsOfLargeDirectRead(t *testing.T) {
 		adjust             func(*Options)
 		located, forwarded int64
 	}{
-		"located":     {func(*Options) {}, 1, 0},
-		"refused":     {func(o *Options) { o.Locations.Locator = refuse }, 0, 1},
-		"old primary": {func(o *Options) { o.Locations, o.Replicas.Reader = nil, nil }, 0, 8},
-		"old relay":   {func(o *Options) { o.Locations, o.Replicas = nil, nil }, 0, 8},
+		"located":      {func(*Options) {}, 1, 0},
+		"refused":      {func(o *Options) { o.Locations.Locator = refuse }, 0, 1},
+		"no locations": {func(o *Options) { o.Locations, o.Replicas.Reader = nil, nil }, 0, 8},
+		"no replicas":  {func(o *Options) { o.Locations, o.Replicas = nil, nil }, 0, 8},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var located atomic.Int64
 			o := replicaOptions(t, &located)
 			c.adjust(&o)
-			m, data := newPrimary(t).mountCounted(t, false, o), make([]byte, 1<<20)
+			m, data := newPrimary(t).mountCounted(t, o), make([]byte, 1<<20)
 			rand.Read(data)
 			no(t, errors.Join(os.WriteFile(m.Dir()+"/x", data, 0o644), m.Sync(t.Context())))
 			if n := m.requests[opWrite].Load() + m.early.Load(); n < int64(len(data)/farWrite) {

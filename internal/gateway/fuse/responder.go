@@ -132,6 +132,10 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	} else {
 		err = r.resume(t, client)
 	}
+	if err == nil && r.c.SharesLease() {
+		r.c.Close()
+		err = fmt.Errorf("it was mounted by release 0.3.0 or earlier: %w", ErrNotResumable)
+	}
 	if err != nil {
 		s.cancel()
 		return nil, err
@@ -160,8 +164,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 func (r *raw) attach(o Options, client fs.ClientOptions) error {
 	r.c = r.f.Attach(client)
 	err := r.c.Admit()
-	mayShareLease := !o.far && (r.f.ReadOnly() || o.sharedLease)
-	wantsLease := o.Exclusive || mayShareLease
+	wantsLease := o.Exclusive || !o.far && r.f.ReadOnly()
 	r.asks = err != nil || !wantsLease || !r.c.Lease(r.recall)
 	if err == nil && o.Exclusive && r.asks {
 		err = fs.ErrMounted

@@ -41,8 +41,6 @@ type remote struct {
 	responder *responder  // responder is nil before the first message.
 	ready     atomic.Bool // ready means that responder is set and the relay can pause.
 	lease     atomic.Bool
-	leases    atomic.Bool       // The relay takes read leases.
-	creates   atomic.Bool       // The relay also takes leases on what it creates.
 	last      bool              // The relay has sent its last request. Only deliver uses this.
 	final     bool              // The mount will not come back. Only deliver uses this.
 	unmounted bool              // The mount was unmounted, not cut. Only deliver uses this.
@@ -264,14 +262,12 @@ func (c *remote) begin(init []byte, t *ticket) error {
 	return nil
 }
 
-// markReady lets the mount pause, and get read leases if its relay takes them.
+// markReady lets the mount pause, and get read leases.
 func (c *remote) markReady() {
-	if c.leases.Load() {
-		r := c.responder.raw
-		r.leasesDirs.Store(c.creates.Load() && r.asks && !r.nfsExport) // An export answers only what is durable.
-		r.leasesWrites.Store(r.leasesDirs.Load() && c.guard == nil)    // A guest's changes may be refused or altered.
-		c.responder.acceptLeases()
-	}
+	r := c.responder.raw
+	r.leasesDirs.Store(r.asks && !r.nfsExport)                  // An export answers only what is durable.
+	r.leasesWrites.Store(r.leasesDirs.Load() && c.guard == nil) // A guest's changes may be refused or altered.
+	c.responder.acceptLeases()
 	c.ready.Store(true)
 }
 
@@ -290,14 +286,10 @@ func (c *remote) control(p []byte) error {
 	case err != nil:
 		return err
 	case resumes && (c.guard == nil || !m.Ticket.Lease):
-		c.leases.Store(m.Leases)
-		c.creates.Store(m.Creates)
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
 	case m.Kind == kindHello:
-		c.leases.Store(m.Leases)
-		c.creates.Store(m.Creates)
 		c.markReady()
 	case m.Kind == kindCheckpoint:
 		c.checkpoint(m.Dirty)

@@ -328,26 +328,24 @@ func TestGuestJournalIsScreened(t *testing.T) {
 	}
 }
 
-// A new mount that waits for the lease does not hold up the replay that it waits for.
+// A new exclusive mount does not hold up the replay that it waits for.
 func TestMountDuringRecovery(t *testing.T) {
 	c := newCrashing(t, false)
 	c.stopCheckpoints()
 	c.stopCheckpoints = func() {}
 	startScript(t, c.Dir()).says("echo late >a", "")
 	s := c.beginRecovery()
-	mounted := make(chan *responder, 1)
+	refused := make(chan error, 1)
 	go func() {
-		o := Options{sharedLease: true}
+		o := Options{Exclusive: true}
 		o.defaults("")
-		next, _ := newResponder(c.p.f, o, link{}, nil) // No mount is exclusive.
-		mounted <- next
+		_, err := newResponder(c.p.f, o, link{}, nil)
+		refused <- err
 	}()
 	time.Sleep(50 * time.Millisecond) // If the mount is not waiting by then, the test covers less.
 	_, err := c.paused.journal.replay(s.recovery, nil)
 	no(t, err)
-	next := <-mounted
-	defer next.end()
-	if a, err := next.raw.c.Lookup(fs.Root, "a"); err != nil || a.Size != 5 || next.raw.asks {
-		t.Errorf("the new mount finds %+v, %v, and has no lease: %v", a, err, next.raw.asks)
+	if err, got := <-refused, c.p.read("a"); !errors.Is(err, fs.ErrMounted) || got != "late\n" {
+		t.Errorf("the new mount returns %v, and the file has %q", err, got)
 	}
 }

@@ -33,7 +33,7 @@ func smallTree(t *testing.T) (dir string, files int64) {
 
 func TestUntarNeedsTwoRoundTripsForAFile(t *testing.T) {
 	p := newPrimary(t)
-	m, other := p.mountCounted(t, false, Options{}), p.mount(false, Options{})
+	m, other := p.mountCounted(t, Options{}), p.mount(false, Options{})
 	source, files := smallTree(t)
 	const forDirectories = 50
 	round := 0
@@ -245,7 +245,7 @@ func TestRefusedEarlyWriteEndsMount(t *testing.T) {
 
 func TestNoEarlyAnswerWhereOutcomeIsOpen(t *testing.T) {
 	p := newPrimary(t)
-	m, n := p.mountCounted(t, false, Options{}), 0
+	m, n := p.mountCounted(t, Options{}), 0
 	write := func(off int64) func(int) error {
 		return func(fd int) error { _, err := unix.Pwrite(fd, []byte{1}, off); return err }
 	}
@@ -262,7 +262,7 @@ func TestNoEarlyAnswerWhereOutcomeIsOpen(t *testing.T) {
 		"truncate":  early(m, 0, func(fd int) error { return errors.Join(unix.Ftruncate(fd, 9), write(0)(fd)) }),
 		"unlink":    early(m, 0, func(fd int) error { return errors.Join(unix.Unlink(numbered(m.Dir(), n)), write(0)(fd)) }),
 		"late":      early(m, 0, func(fd int) error { <-time.After(writeLeaseTime); return write(0)(fd) }),
-		"user":      early(p.mountCounted(t, false, Options{RemoteUser: &RemoteUser{}}), 0, write(0)),
+		"user":      early(p.mountCounted(t, Options{RemoteUser: &RemoteUser{}}), 0, write(0)),
 	} {
 		if count != 0 {
 			t.Errorf("%s: %d early answers", name, count)
@@ -272,7 +272,7 @@ func TestNoEarlyAnswerWhereOutcomeIsOpen(t *testing.T) {
 
 func TestNewDirShowsAllNames(t *testing.T) {
 	p := newPrimary(t)
-	m, other := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	m, other := p.mountCounted(t, Options{}), p.mount(true, Options{})
 	no(t, putByte(m.Dir()+"/file", 1))
 	for name, add := range map[string]func(path string) error{
 		"create":  func(path string) error { return putByte(path, 1) },

@@ -25,10 +25,9 @@ func TestGrantOutlivesCrash(t *testing.T) {
 	}
 }
 
-// Beside the mount with the lease, a lost mount's locks last from its last sign of life.
+// A lost mount's locks last from its last sign of life.
 func TestSilenceCountsAgainstLocks(t *testing.T) {
 	r := newReopened(t)
-	r.Attach(ClientOptions{}).Lease(func() {})
 	lose := func(name string, silence time.Duration) *Client {
 		c := r.Attach(journalOptions())
 		a, err := c.Make(Root, name, Make{})
@@ -43,6 +42,9 @@ func TestSilenceCountsAgainstLocks(t *testing.T) {
 	for _, c := range []*Client{silent, recent} {
 		c.Abandon()
 		c.session.lostAt.Store(lost.UnixNano())
+		if err := r.Attach(ClientOptions{}).Lock(t.Context(), c.Locked()[0], wholeFile, nil); err != ErrLocked {
+			t.Fatalf("the lock of a lost mount: %v", err)
+		}
 	}
 	r.expireSessions(lost.Add(2 * atoll.MountGrace))
 	if len(silent.Locked()) != 0 || len(recent.Locked()) != 1 {

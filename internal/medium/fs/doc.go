@@ -48,8 +48,7 @@
 //	F8  What adds data is admitted by the volume before anything changes, with no lock
 //	    held, and is then written from the reserve. What removes is never refused.
 //	F9  A session resumes only with all that was acknowledged to it, and with all its
-//	    locks. While the one with the lease is suspended nobody else gets a lock, and
-//	    its kernel learns of an unlock after the changes that came before.
+//	    locks.
 //	F10 Only with its token is a journal replayed, and a session recovered that has the lease
 //	    or a lock. While the index has the token of the session with the lease, no other client
 //	    has changed, synced or locked anything since the checkpoint that gave it; while it has

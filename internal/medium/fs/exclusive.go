@@ -8,8 +8,7 @@ import (
 )
 
 // A mount with the cache lease cannot be recovered beside other writers. So a new mount of a working state gets the
-// lease only if it is exclusive: no other mount is admitted, and no other client may change anything. A mount of
-// release 0.3.0 or earlier may have the lease without being exclusive, and keeps it until it is unmounted.
+// lease only if it is exclusive: no other mount is admitted, and no other client may change anything.
 
 var (
 	// ErrExclusive refuses a mount or a change beside an exclusive mount.
@@ -50,6 +49,10 @@ func (c *Client) Admit() error {
 	}
 	return ErrExclusive
 }
+
+// SharesLease reports whether the session has the lease without being exclusive, as a stored one may. It must
+// not be served, because its kernel would not see the locks that others have taken.
+func (c *Client) SharesLease() bool { return c.HasLease() && !c.session.exclusive }
 
 // HasOtherMounts reports whether any other client has a session, which may be paused or crashed.
 func (c *Client) HasOtherMounts() bool { return slices.ContainsFunc(c.f.clients.all(), c.isOtherMount) }

@@ -186,7 +186,7 @@ func TestMaxLocks(t *testing.T) {
 	}
 	no(t, lock(1, Unlock))
 	no(t, lock(3, ReadLock))
-	if _, err := c.LockedBy(t.Context(), file, Lock{Owner: 4, From: 1, To: 1, Kind: ReadLock}); err != nil {
+	if _, err := c.LockedBy(file, Lock{Owner: 4, From: 1, To: 1, Kind: ReadLock}); err != nil {
 		t.Fatal(err)
 	}
 	if open[1] || !open[2] || !open[3] || open[4] {

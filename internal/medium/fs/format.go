@@ -50,7 +50,7 @@ import (
 //	l inode dir      how many names a file has there that has or had several
 //	m                parked sessions of mounts, from a close to the next open
 //	j 0              sessions of mounts that can be recovered after a crash
-//	j                the same in version 1, for release 0.3.0 and earlier
+//	j                the same in version 1, which is only read
 //	j session slot   a request that was applied, in varints: serial number, request, inode;
 //	                 for an append also its end, for another write 0 and its length
 //

@@ -31,7 +31,7 @@ func TestHeldLocksStayInKernel(t *testing.T) {
 		for to := range int64(len(held)) {
 			for from := range to + 1 {
 				l := Lock{From: from, To: to, Kind: kind}
-				got, err := c.LockedBy(t.Context(), file, l)
+				got, err := c.LockedBy(file, l)
 				if err != nil || (got.Kind != Unlock) != (to == foreign) {
 					t.Fatalf("%+v is blocked by %+v, %v", l, got, err)
 				}

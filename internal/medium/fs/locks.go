@@ -6,12 +6,10 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // The lock table decides on the locks of all mounts. Only a kernel with the cache lease keeps its
-// programs' locks itself. If that mount is not exclusive, its client tells the kernel of the locks
+// programs' locks itself. In a version, which has many mounts, its client tells the kernel of the locks
 // of all others (ClientOptions.Lock), and the kernel says whether its programs have any in their way.
 
 // Lock is a lock of fcntl(2) on bytes of a file, or one of flock(2) on all of it.
@@ -62,8 +60,8 @@ func (h *heldLock) blocks(l *heldLock) bool {
 }
 
 // Lock takes, changes or gives back a lock. While another one is in its way it waits, or
-// with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted. It always
-// waits while the client with the lease is suspended. A wait that could never end returns ErrDeadlock.
+// with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted.
+// A wait that could never end returns ErrDeadlock.
 func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struct{}) error {
 	if l.From < 0 || l.To < l.From {
 		return ErrInvalid
@@ -100,9 +98,6 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if l.Kind != Unlock && c.leaseSuspended() {
-		return t.changed, errSuspended
-	}
 	if c.o.MaxLocks > 0 {
 		defer t.dropIdle(ino, h)
 		if !t.allows(h) {
@@ -213,21 +208,13 @@ func (t *lockTable) put(ino uint64, h heldLock) {
 }
 
 // LockedBy returns a lock that is in the way of another one; Unlock if there is none.
-// It waits while the client with the lease is suspended, and returns ErrInterrupted if ctx ends.
-func (c *Client) LockedBy(ctx context.Context, ino uint64, l Lock) (Lock, error) {
+func (c *Client) LockedBy(ino uint64, l Lock) (Lock, error) {
 	if err := c.awaitCrashed(); err != nil {
 		return Lock{}, err
 	}
 	t := &c.f.locks
 	t.awaitClosing(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
 	t.mu.Lock()
-	for c.leaseSuspended() {
-		t.mu.Unlock()
-		if retry.Sleep(ctx, lockRetry) != nil {
-			return Lock{}, ErrInterrupted
-		}
-		t.mu.Lock()
-	}
 	defer t.mu.Unlock()
 	return c.lockedBy(ino, l), nil
 }

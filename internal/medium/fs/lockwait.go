@@ -38,10 +38,10 @@ func (c *Client) awaitLock(ctx context.Context, ino uint64, l Lock, wait <-chan 
 		if err == ErrLocked && l.Flock { // A conversion gives up the old lock, or two of them would wait for each other.
 			t.unlockHolder(ino, w.LockHolder)
 		}
-		if err != errSuspended && (err != ErrLocked || wait == nil) {
+		if err != ErrLocked || wait == nil {
 			return err
 		}
-		if err == ErrLocked && !l.Flock && !t.beginWait(w) {
+		if !l.Flock && !t.beginWait(w) {
 			return ErrDeadlock
 		}
 		select {

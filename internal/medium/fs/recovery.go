@@ -397,7 +397,7 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 		quiet = false
 		s.disturbed.Store(true) // The other client's change may last until the next checkpoint has begun.
 	}
-	undisturbed := func() bool { return quiet && !f.locks.hasOthers(c) && informed() }
+	undisturbed := func() bool { return quiet && informed() }
 	renew := s.token.Load() == 0 && (!c.HasLease() || undisturbed())
 	if dirty || renew {
 		if err := f.Sync(ctx); err != nil {
@@ -750,8 +750,6 @@ func (c *Client) adopt(p *replay, o ClientOptions, recall func()) error {
 	}
 	if c.Intact() { // The lock table already has the locks.
 		locks = nil
-	} else if len(locks) > 0 && f.clients.lessee.Load() != nil { // The lease holder's kernel may have granted the locks.
-		return errRevoked
 	}
 	t.mu.Lock()
 	if f.closing.Load() { // The session would not be asked to pause.
@@ -802,18 +800,6 @@ func (c *Client) heldLocks(t *lockTable) (locks []InodeLock) {
 		}
 	}
 	return locks
-}
-
-// hasOthers reports whether any other client has a lock.
-func (t *lockTable) hasOthers(c *Client) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, list := range t.files {
-		if slices.ContainsFunc(list, func(h heldLock) bool { return h.Client != c }) {
-			return true
-		}
-	}
-	return false
 }
 
 // unlockFile is Client.Unlock during a replay.

@@ -1,9 +1,12 @@
 package fs
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"os"
 	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +16,7 @@ import (
 )
 
 func journalOptions() ClientOptions {
-	o := mountOptions(new([]Lock))
+	o := mountOptions()
 	o.Session.Journal = true
 	return o
 }
@@ -82,19 +85,13 @@ func TestOthersRevokeToken(t *testing.T) {
 	} {
 		before := checkpoint(t, c)
 		no(t, do())
-		v, err := r.index.get([]byte{keyRecovery})
+		v, err := r.index.get(recoveryKey())
 		stored, derr := decodeRecoveries(v)
 		no(t, errors.Join(err, derr))
 		first, second := checkpoint(t, c), checkpoint(t, c)
 		if before.Token == 0 || stored.list[0].token != 0 || first.Token != 0 || second.Token == 0 || second.Token == before.Token {
 			t.Errorf("around a %s the tokens are %d, %d, %d, %d", what, before.Token, stored.list[0].token, first.Token, second.Token)
 		}
-	}
-	c.Close()
-	no(t, other.Lock(t.Context(), a.Ino, wholeFile, nil))
-	leased := r.Attach(journalOptions())
-	if !leased.Lease(func() {}) || checkpoint(t, leased).Token != 0 {
-		t.Error("a kernel that keeps another's lock gets a token")
 	}
 }
 
@@ -115,12 +112,7 @@ func TestRecoveryOfAnotherState(t *testing.T) {
 	}
 	r := newReopened(t)
 	at := checkpoint(t, r.Attach(journalOptions()))
-	no(t, r.Freeze(t.Context(), func(context.Context) error {
-		if _, err := r.index.get([]byte{keyRecovery}); err != ErrNotExist {
-			t.Errorf("a version has the sessions: %v", err)
-		}
-		return nil
-	}))
+	no(t, r.Freeze(t.Context(), func(context.Context) error { return nil }))
 	if _, err := r.Recover(at, journalOptions()); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("recovered while it is connected: %v", err)
 	}
@@ -174,11 +166,16 @@ func TestCrashDuringSnapshot(t *testing.T) {
 func TestRecoveryAfterReleasedPrimary(t *testing.T) {
 	r := newReopened(t)
 	_, _, at := sharer(t, r)
+	v, err := r.index.get(recoveryKey())
+	no(t, err)
+	first := slices.Clone(v[:len(v)-1]) // Version 1 lacks the snapshot's number.
+	first[len(recoveryMagic)] = 1
 	b := r.index.batch()
 	b.delete(recoveryKey())
+	b.set([]byte{keyRecovery}, first)
 	no(t, errors.Join(b.commit(), r.index.sync()))
 	r.crash(Options{Medium: 7, Epoch: 2})
-	_, err := r.Recover(at, journalOptions())
+	_, err = r.Recover(at, journalOptions())
 	no(t, err)
 }
 
@@ -347,23 +344,6 @@ func TestGracePeriodWaitsForCatalog(t *testing.T) {
 	}
 }
 
-// The kernel with the lease does not keep the locks of a lost mount for long.
-func TestAbandonedLocksAreFreed(t *testing.T) {
-	var heard []Lock
-	r := newReopened(t)
-	r.Attach(mountOptions(&heard)).Lease(func() {})
-	c := r.Attach(journalOptions())
-	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
-	checkpoint(t, c)
-	c.Abandon()
-	r.expireSessions(time.Now().Add(2*atoll.MountLockGrace - time.Second))
-	r.locks.mu.Lock()
-	defer r.locks.mu.Unlock()
-	if len(heard) != 2 || heard[1].Kind != Unlock {
-		t.Errorf("it has heard of %+v", heard)
-	}
-}
-
 // A mount that has only lost its connection keeps its locks for as long as a paused one, and delays no others.
 func TestDisconnectedMountKeepsLocks(t *testing.T) {
 	r := newReopened(t)
@@ -387,7 +367,7 @@ func TestWaiterRevokesNothing(t *testing.T) {
 	c, waiter := r.Attach(journalOptions()), r.Attach(ClientOptions{})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	before := checkpoint(t, c).Token
-	_, err := waiter.LockedBy(t.Context(), Root, wholeFile)
+	_, err := waiter.LockedBy(Root, wholeFile)
 	if no(t, err); waiter.Lock(t.Context(), Root, wholeFile, nil) != ErrLocked || before == 0 || checkpoint(t, c).Token != before {
 		t.Error("the waiter has the lock, or the holder no token")
 	}
@@ -419,13 +399,14 @@ func sampleRecoveries() storedRecoveries {
 
 func TestGoldenRecoveries(t *testing.T) {
 	want := sampleRecoveries()
-	if got, err := decodeRecoveries(want.encode(1)); err != nil || !reflect.DeepEqual(got, want) {
+	first, err := os.ReadFile("testdata/v1.recoveries")
+	no(t, err)
+	if got, err := decodeRecoveries(first); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %+v, %v", got, err)
 	}
 	want.list[1].remote, want.snapshot = true, 5
-	golden(t, "v1.recoveries", want.encode(1))
-	golden(t, "v2.recoveries", want.encode(2))
-	if got, err := decodeRecoveries(want.encode(2)); err != nil || !reflect.DeepEqual(got, want) {
+	golden(t, "v2.recoveries", want.encode())
+	if got, err := decodeRecoveries(want.encode()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %+v, %v", got, err)
 	}
 }
@@ -433,19 +414,23 @@ func TestGoldenRecoveries(t *testing.T) {
 func TestGoldenExclusiveSession(t *testing.T) {
 	crashed := storedRecoveries{medium: 7, epoch: 300, list: []storedRecovery{{id: 2, token: 99, lease: true, exclusive: true}}}
 	parked := storedSessions{medium: 7, epoch: 300, list: []storedSession{{id: 2, lease: true, exclusive: true}}}
-	golden(t, "v1.exclusive", append(crashed.encode(1), parked.encode()...))
+	both, err := os.ReadFile("testdata/v1.exclusive")
+	no(t, err)
+	first, same := bytes.CutSuffix(both, parked.encode())
+	if got, err := decodeRecoveries(first); !same || err != nil || !reflect.DeepEqual(got, crashed) {
+		t.Errorf("read %+v, %v; the parked session is as before: %v", got, err, same)
+	}
 }
 
 func FuzzRecoveries(f *testing.F) {
 	sample := sampleRecoveries()
-	f.Add(sample.encode(1))
-	f.Add(sample.encode(2))
+	f.Add(sample.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecoveries(b)
 		if err != nil {
 			return
 		}
-		if again, err := decodeRecoveries(r.encode(recoveryVersion)); err != nil || !reflect.DeepEqual(again, r) {
+		if again, err := decodeRecoveries(r.encode()); err != nil || !reflect.DeepEqual(again, r) {
 			t.Errorf("%+v is read back as %+v, %v", r, again, err)
 		}
 	})

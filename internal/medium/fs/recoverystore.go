@@ -23,7 +23,7 @@ const (
 // Sessions that can be recovered: "atollrec", then unsigned varints. A list or a text begins with its
 // length. The record holds for the next opening only. The one that a snapshot contains names that snapshot,
 // and holds only while the medium has given out no higher number, as a restore does. Version 1 lacks the last
-// line and the flag 8, and is stored beside version 2 except during a snapshot.
+// line and the flag 8.
 //
 //	version (2), medium, epoch in which it was written
 //	list of sessions:
@@ -46,21 +46,18 @@ type storedRecovery struct {
 	remote          bool
 }
 
-// recoveryKey returns the key of the record. Earlier releases delete it when they open the file system.
+// recoveryKey returns the key of the record.
 func recoveryKey() []byte { return []byte{keyRecovery, 0} }
 
-func (r *storedRecoveries) encode(version uint64) []byte {
-	b := appendVarints([]byte(recoveryMagic), version, r.medium, r.epoch, uint64(len(r.list)))
+func (r *storedRecoveries) encode() []byte {
+	b := appendVarints([]byte(recoveryMagic), recoveryVersion, r.medium, r.epoch, uint64(len(r.list)))
 	for _, s := range r.list {
-		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1|bit(s.exclusive)<<2|bit(s.remote && version > 1)<<3)
+		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1|bit(s.exclusive)<<2|bit(s.remote)<<3)
 		b = append(appendVarints(b, uint64(len(s.owner))), s.owner...)
 		b = append(appendVarints(b, uint64(len(s.place))), s.place...)
 		b = appendVarints(appendVarints(b, uint64(len(s.conflicts))), s.conflicts...)
 	}
-	if version > 1 {
-		b = appendVarints(b, r.snapshot)
-	}
-	return b
+	return appendVarints(b, r.snapshot)
 }
 
 func appendVarints(b []byte, numbers ...uint64) []byte {
@@ -113,13 +110,8 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 		b.delete(recoveryKey())
 		b.delete(witnessKey())
 	} else {
-		b.set(recoveryKey(), r.encode(recoveryVersion))
+		b.set(recoveryKey(), r.encode())
 		b.set(witnessKey(), count(0))
-	}
-	if len(r.list) == 0 || r.snapshot != 0 {
-		b.delete([]byte{keyRecovery})
-	} else {
-		b.set([]byte{keyRecovery}, r.encode(1))
 	}
 	if err := b.commit(); err != nil {
 		return err

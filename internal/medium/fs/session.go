@@ -22,7 +22,7 @@ const (
 	MaxPause = atoll.MaxMountPause
 	// MaxOutage is how long a session without the lease is kept while the file system cannot serve it.
 	MaxOutage = 24 * time.Hour
-	// maxMissed bounds the changes, and the unlocks, that wait for one session.
+	// maxMissed bounds the changes that wait for one session.
 	maxMissed = 1 << 16
 	// maxParked bounds the parked sessions without an owner, and maxOwnerParked those of each owner.
 	maxParked      = 256
@@ -32,9 +32,6 @@ const (
 // ErrNoSession is returned for a session that has expired, was evicted in favour of other clients, or belongs
 // to a state of the file system that a crash or a restore has replaced.
 var ErrNoSession = fmt.Errorf("the file system no longer has the mount's session: %w", atoll.ErrConflict)
-
-// errSuspended is returned for a lock that only a suspended kernel could grant.
-var errSuspended = fmt.Errorf("the mount with the lease is paused: %w", atoll.ErrBusy)
 
 // SessionOptions let a client park.
 type SessionOptions struct {
@@ -55,12 +52,6 @@ type SessionOptions struct {
 	Disconnect func()
 }
 
-// missedUnlock is a call of ClientOptions.Lock that waits for a session.
-type missedUnlock struct {
-	ino, client uint64
-	Lock
-}
-
 // session stands between other clients and the callbacks of a client that can park.
 type session struct {
 	recoverable
@@ -74,16 +65,15 @@ type session struct {
 
 	missedMu sync.Mutex
 	missed   map[Change]struct{}
-	overflow atomic.Bool // Something is missing from missed or unlocks.
+	overflow atomic.Bool // Something is missing from missed.
 
 	// lockTable.mu guards the fields below.
-	place   string
-	pause   func()
-	lock    func(uint64, LockHolder, Lock) error // lock is nil until the session has caught up.
-	next    func(uint64, LockHolder, Lock) error // CaughtUp sets lock to next.
-	unlocks []missedUnlock
-	parked  time.Time // parked is when the session was parked, or zero.
-	wanted  bool      // The session has blocked another client's lock request.
+	place  string
+	pause  func()
+	lock   func(uint64, LockHolder, Lock) error // lock is nil until the session has caught up.
+	next   func(uint64, LockHolder, Lock) error // CaughtUp sets lock to next.
+	parked time.Time                            // parked is when the session was parked, or zero.
+	wanted bool                                 // The session has blocked another client's lock request.
 }
 
 // ID returns the client's unique number, which stays the same after a resume.
@@ -93,7 +83,7 @@ func (c *Client) ID() uint64 { return c.id }
 func (c *Client) interpose(o SessionOptions) {
 	c.session = &session{owner: o.Owner, exclusive: o.Exclusive, mountPoint: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
 	c.session.journal, c.session.disconnect = o.Journal, o.Disconnect
-	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
+	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.forwardLock
 	c.recall = func() {
 		if recall := c.session.recall.Load(); recall != nil {
 			(*recall)()
@@ -147,40 +137,17 @@ func (s *session) keep(ch Change) {
 	s.missed[ch] = struct{}{}
 }
 
-// lockOrKeep forwards a lock to the kernel, or queues it. lockTable.mu is held. While the kernel with the
-// lease is suspended only unlocks get here; other kernels keep no locks.
-func (c *Client) lockOrKeep(ino uint64, who LockHolder, l Lock) error {
-	s := c.session
-	if s.lock != nil {
-		return s.lock(ino, who, l)
-	}
-	if c.HasLease() && slices.ContainsFunc(c.f.locks.files[ino], func(h heldLock) bool { return h.LockHolder == who }) {
-		s.keepUnlock(missedUnlock{ino, who.Client.id, l})
-	}
-	return nil
-}
-
-func (s *session) keepUnlock(u missedUnlock) {
-	if len(s.unlocks) >= maxMissed {
-		s.overflow.Store(true)
-		return
-	}
-	s.unlocks = append(s.unlocks, u)
-}
-
-// leaseSuspended reports whether another client has the lease and cannot be asked for a lock.
+// forwardLock passes another client's lock to the kernel, unless that is suspended: Relock makes up for it.
 // lockTable.mu is held.
-func (c *Client) leaseSuspended() bool {
-	l := c.f.clients.lessee.Load()
-	if l == nil || l == c || l.session == nil || l.session.lock != nil {
-		return false
+func (c *Client) forwardLock(ino uint64, who LockHolder, l Lock) error {
+	if c.session.lock == nil {
+		return nil
 	}
-	l.session.wanted = true
-	return true
+	return c.session.lock(ino, who, l)
 }
 
-// Suspend stops the calls of Notify and Lock; none runs when it returns. Later notifications are queued. If
-// the client has the lease, others wait for their locks from now on. The client's own calls still work.
+// Suspend stops the calls of Notify and Lock; none runs when it returns. Later notifications are queued.
+// The client's own calls still work.
 func (c *Client) Suspend() {
 	s := c.session
 	c.f.locks.mu.Lock()
@@ -350,8 +317,8 @@ func (f *FS) unpark(id uint64, o ClientOptions) (*Client, error) {
 	return c, nil
 }
 
-// CaughtUp says that the kernel of a resumed client has been notified of all that it missed. Only now may its programs
-// get the locks that others released meanwhile. After an error, close the client.
+// CaughtUp says that the kernel of a resumed client has been notified of all that it missed.
+// Calls of Lock begin again. After an error, close the client.
 func (c *Client) CaughtUp() error {
 	s, t := c.session, &c.f.locks
 	t.mu.Lock()
@@ -362,14 +329,7 @@ func (c *Client) CaughtUp() error {
 	if s.overflow.Load() {
 		return ErrNoSession
 	}
-	for _, u := range s.unlocks {
-		if err := s.next(u.ino, LockHolder{&Client{id: u.client}, u.Owner, u.Flock}, u.Lock); err != nil {
-			return err
-		}
-	}
-	s.lock, s.next, s.unlocks = s.next, nil, nil
-	close(t.changed)
-	t.changed = make(chan struct{})
+	s.lock, s.next = s.next, nil
 	return nil
 }
 
@@ -424,13 +384,11 @@ func (f *FS) expireSessions(now time.Time) {
 	}
 }
 
-// locksWanted reports whether another client may be waiting for a lock of this one. Programs on a mount with the lease do
-// not say so.
+// locksWanted reports whether another client may be waiting for a lock of this one.
 func (c *Client) locksWanted() bool {
 	c.f.locks.mu.Lock()
-	wanted := c.session.wanted
-	c.f.locks.mu.Unlock()
-	return wanted || c.f.clients.lessee.Load() != nil && len(c.Locked()) > 0
+	defer c.f.locks.mu.Unlock()
+	return c.session.wanted
 }
 
 // pauseClients lets all clients park before the file system closes.

@@ -66,12 +66,8 @@ func (r *reopened) stored(ino uint64) error {
 	return err
 }
 
-// mountOptions are those of a mount whose kernel records the locks that it is notified of.
-func mountOptions(heard *[]Lock) ClientOptions {
-	return ClientOptions{Hold: true, Session: &SessionOptions{}, Notify: func(Change) {}, Lock: func(_ uint64, _ LockHolder, l Lock) error {
-		*heard = append(*heard, l)
-		return nil
-	}}
+func mountOptions() ClientOptions {
+	return ClientOptions{Hold: true, Session: &SessionOptions{}, Notify: func(Change) {}, Lock: func(uint64, LockHolder, Lock) error { return nil }}
 }
 
 func park(t *testing.T, c *Client) uint64 {
@@ -85,7 +81,7 @@ func park(t *testing.T, c *Client) uint64 {
 var wholeFile = Lock{To: math.MaxInt64, Kind: WriteLock}
 
 func TestSessionOutlivesClose(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	c := r.Attach(o)
 	a, err := c.Make(Root, "a", Make{})
 	no(t, err)
@@ -124,7 +120,7 @@ func TestSessionOutlivesClose(t *testing.T) {
 }
 
 func TestSessionOfAnotherState(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	for what, next := range map[string]func(){
 		"an owner in between": func() { no(t, r.Close(t.Context())); r.openAsRelease(); r.open(Options{Medium: 7, Epoch: 3}) },
 		"a rebuilt head":      func() { r.reopen(Options{Medium: 7, Epoch: 1025}) },
@@ -165,7 +161,7 @@ func TestSessionOutlastsManyFailedOpenings(t *testing.T) {
 
 // The time in which a file system was closed does not count against a session without the lease.
 func TestSessionOutlastsOutage(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	for outage, want := range map[time.Duration]error{time.Hour: nil, 2 * MaxOutage: ErrNoSession} {
 		c := r.Attach(o)
 		id := park(t, c)
@@ -179,44 +175,26 @@ func TestSessionOutlastsOutage(t *testing.T) {
 	}
 }
 
-// While the kernel with the lease is away nobody gets a lock, and the kernel is notified of changes before unlocks.
+// A parked session keeps the lease, and learns of the changes that it has missed.
 func TestParkedLease(t *testing.T) {
-	var heard []Lock
-	r, o := newReopened(t), mountOptions(&heard)
+	r, o := newReopened(t), mountOptions()
 	c, other := r.Attach(o), r.Attach(ClientOptions{})
 	c.Lease(func() {})
 	a, err := c.Make(Root, "a", Make{})
-	no(t, errors.Join(err, other.Lock(t.Context(), a.Ino, wholeFile, nil)))
+	no(t, err)
 	id := park(t, c)
 	no(t, errors.Join(other.Write(t.Context(), a.Ino, []byte("1"), 5, false), other.Write(t.Context(), a.Ino, []byte("2"), 9, false)))
-	r.reopen(Options{Medium: 7, Epoch: 2}) // Reopening ends the other client's lock.
-
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	other, heard = r.Attach(ClientOptions{}), nil
-	waits := func(when string) {
-		t.Helper()
-		_, terr := other.LockedBy(ended, Root, wholeFile)
-		if err := other.Lock(ended, Root, wholeFile, nil); err != ErrInterrupted || terr != ErrInterrupted || len(heard) > 0 {
-			t.Fatalf("%s a lock is taken (%v) or tested (%v), or the kernel has heard %v", when, err, terr, heard)
-		}
-	}
-	waits("in the pause")
+	r.reopen(Options{Medium: 7, Epoch: 2})
 	c, missed, err := r.Resume(id, o, func() {})
 	if err != nil || !slices.Equal(missed, []Change{{Ino: a.Ino, Data: true}}) || !c.HasLease() {
 		t.Fatalf("it has missed %+v, %v", missed, err)
 	}
-	waits("before it has caught up")
 	no(t, c.CaughtUp())
-	if !slices.Equal(heard, []Lock{{To: math.MaxInt64}}) {
-		t.Errorf("the kernel has heard %+v", heard)
-	}
-	no(t, other.Lock(ended, Root, wholeFile, nil))
 }
 
 // A parked session loses its locks after the grace period, and then cannot write under them.
 func TestParkedSessionLosesLocks(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	c, other := r.Attach(o), r.Attach(ClientOptions{})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	id := park(t, c)
@@ -233,7 +211,7 @@ func TestParkedSessionLosesLocks(t *testing.T) {
 
 // The time when the file system was closed does not count: nobody could resume then.
 func TestGraceBeginsAtOpen(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	c := r.Attach(o)
 	c.Lease(func() {})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
@@ -255,7 +233,7 @@ func TestGraceBeginsAtOpen(t *testing.T) {
 
 // A user's sessions are limited, and do not count against an administrator's.
 func TestUserSessionsAreLimited(t *testing.T) {
-	r, o := newReopened(t), mountOptions(new([]Lock))
+	r, o := newReopened(t), mountOptions()
 	user := o
 	user.Session = &SessionOptions{Owner: "user a"}
 	for i := range maxOwnerParked + 1 {
@@ -272,10 +250,10 @@ func TestUserSessionsAreLimited(t *testing.T) {
 }
 
 func sampleSessions() storedSessions {
-	lock := missedUnlock{9, 1 << 63, Lock{Owner: 3, File: 4, From: 5, To: math.MaxInt64, Kind: WriteLock, Flock: true, PID: 6}}
+	lock := storedLock{9, 1 << 63, Lock{Owner: 3, File: 4, From: 5, To: math.MaxInt64, Kind: WriteLock, Flock: true, PID: 6}}
 	return storedSessions{medium: 7, epoch: 300, temps: []uint64{12}, list: []storedSession{{
 		id: 1 << 63, lease: true, parked: 1_700_000_000, owner: "user a", place: "here", holds: []storedHold{{9, 1}, {12, 200}},
-		locks: []missedUnlock{lock}, unlocks: []missedUnlock{{ino: 9, client: 2}}, missed: []Change{{Ino: 1, Data: true, Parent: 1, Name: "näme", Child: 9}},
+		locks: []storedLock{lock}, unlocks: []storedLock{{ino: 9, client: 2}}, missed: []Change{{Ino: 1, Data: true, Parent: 1, Name: "näme", Child: 9}},
 	}, {id: 2, shared: true}}}
 }
 

@@ -48,7 +48,7 @@ func (f *FS) follows(medium, epoch uint64) bool {
 //	  number, flags (1 has the lease, 2 has had company, 4 is exclusive),
 //	  when it was parked (Unix seconds), owner (text), place (text)
 //	  list of held inodes: distance from the one before, count
-//	  list of locks, and list of others' unlocks that its kernel has missed:
+//	  list of locks, and a second such list, which is ignored:
 //	    inode, session, owner, open file, first byte, last byte, kind (0 none, 1 read,
 //	    2 write), 1 for flock, process
 //	  list of changes that its kernel has missed: inode, 1 for data, directory, name (text), child
@@ -64,12 +64,17 @@ type storedSession struct {
 	parked         int64
 	owner, place   string
 	holds          []storedHold // holds is ordered by inode.
-	locks, unlocks []missedUnlock
+	locks, unlocks []storedLock
 	missed         []Change
 	exclusive      bool
 }
 
 type storedHold struct{ ino, count uint64 }
+
+type storedLock struct {
+	ino, client uint64
+	Lock
+}
 
 func bit(on bool) uint64 {
 	if on {
@@ -95,7 +100,7 @@ func (r *storedSessions) encode() []byte {
 			put(h.ino-last, h.count)
 			last = h.ino
 		}
-		for _, list := range [][]missedUnlock{s.locks, s.unlocks} {
+		for _, list := range [][]storedLock{s.locks, s.unlocks} {
 			put(uint64(len(list)))
 			for _, l := range list {
 				put(l.ino, l.client, l.Owner, l.File, uint64(l.From), uint64(l.To), uint64(l.Kind), bit(l.Flock), uint64(l.PID))
@@ -148,8 +153,8 @@ func readList[T any](v *varints, item func() T) (list []T) {
 	return list
 }
 
-func (v *varints) lock() missedUnlock {
-	return missedUnlock{v.number(), v.number(), Lock{
+func (v *varints) lock() storedLock {
+	return storedLock{v.number(), v.number(), Lock{
 		Owner: v.number(), File: v.number(), From: v.int64(), To: v.int64(),
 		Kind: LockKind(v.atMost(uint64(WriteLock))), Flock: v.atMost(1) == 1, PID: uint32(v.atMost(math.MaxUint32)),
 	}}
@@ -193,15 +198,10 @@ func (f *FS) snapshotSessions() storedSessions {
 	defer t.mu.Unlock()
 	r := storedSessions{medium: f.opts.Medium, epoch: f.opts.Epoch}
 	parked := slices.DeleteFunc(f.parked(), func(c *Client) bool { return c.session.overflow.Load() })
-	locks := map[*Client][]missedUnlock{}
-	var released []missedUnlock // These unlocks belong to clients that end with the file system.
+	locks := map[*Client][]storedLock{}
 	for ino, list := range t.files {
 		for _, h := range list {
-			if slices.Contains(parked, h.Client) {
-				locks[h.Client] = append(locks[h.Client], missedUnlock{ino, h.Client.id, h.Lock})
-			} else {
-				released = append(released, missedUnlock{ino, h.Client.id, Lock{Owner: h.Lock.Owner, Flock: h.Lock.Flock, To: math.MaxInt64}})
-			}
+			locks[h.Client] = append(locks[h.Client], storedLock{ino, h.Client.id, h.Lock})
 		}
 	}
 	for _, c := range parked {
@@ -213,9 +213,6 @@ func (f *FS) snapshotSessions() storedSessions {
 		s.missedMu.Lock()
 		stored.missed = slices.Collect(maps.Keys(s.missed))
 		s.missedMu.Unlock()
-		if stored.lease {
-			stored.unlocks = slices.Concat(s.unlocks, released)
-		}
 		r.list = append(r.list, stored)
 	}
 	return r
@@ -331,7 +328,7 @@ func (f *FS) loadSessions() (temps []uint64, err error) {
 
 func (f *FS) restoreSession(stored storedSession) {
 	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Exclusive: stored.exclusive, Journal: true}})
-	c.id, c.session.parked, c.session.unlocks = stored.id, time.Unix(stored.parked, 0), stored.unlocks
+	c.id, c.session.parked = stored.id, time.Unix(stored.parked, 0)
 	if stored.shared {
 		c.shared.Store(true)
 		c.session.diverged.Store(true)
