@@ -201,7 +201,7 @@ func (q *request) method() (do func() error, write bool) {
 	query := q.r.URL.Query()
 	switch q.r.Method {
 	case nethttp.MethodGet, nethttp.MethodHead:
-		if q.r.Header.Get(headerTree) == treeVersion {
+		if q.r.Header.Get(headerTree) == treeRequest {
 			return q.sendTree, false
 		}
 		for key, do := range map[string]func() error{

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	nethttp "net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,36 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
-
-func TestLabelledTreeGolden(t *testing.T) {
-	golden, err := os.ReadFile("testdata/v2.tree")
-	no(t, err)
-	got, err := recodeVersion(golden, true)
-	if err != nil || !bytes.Equal(got, golden) {
-		t.Errorf("recoded as %x, %v", got, err)
-	}
-	for n := range golden {
-		if _, err := recodeVersion(golden[:n], true); !errors.Is(err, atoll.ErrUnreachable) {
-			t.Errorf("a stream that ends after %d bytes: %v", n, err)
-		}
-	}
-}
-
-func FuzzLabelledTree(f *testing.F) {
-	golden, err := os.ReadFile("testdata/v2.tree")
-	no(f, err)
-	f.Add(golden)
-	f.Fuzz(func(t *testing.T, stream []byte) {
-		once, err := recodeVersion(stream, true)
-		if err != nil {
-			return
-		}
-		twice, err := recodeVersion(once, true)
-		if err != nil || !bytes.Equal(once, twice) {
-			t.Errorf("%x was recoded as %x, %v", once, twice, err)
-		}
-	})
-}
 
 func TestChangesDuringACopy(t *testing.T) {
 	var b shelf
@@ -61,13 +30,13 @@ func TestChangesDuringACopy(t *testing.T) {
 		t.Error("a copy that may mix two contents has the stamp of one")
 	}
 
-	resp, err := c.Do(ctx, "GET", address+"?stat&move", nethttp.Header{headerTree: {treeVersion}}, nil, 0)
+	resp, err := c.Do(ctx, "GET", address+"?stat&move", nethttp.Header{headerTree: {treeRequest}}, nil, 0)
 	no(t, err)
 	stream, err := io.ReadAll(resp.Body)
 	no(t, errors.Join(err, resp.Body.Close()))
 	recoded, err := recodeTree(stream)
 	if err != nil || !bytes.Equal(recoded, stream) || resp.Header.Get(headerTree) != treeVersion {
-		t.Errorf("the request of an earlier release got %x, %v", stream, err)
+		t.Errorf("the request for a tree got %x, %v", stream, err)
 	}
 	no(t, mount.Relabel(a.Ino, true, func(fs.Object) (string, error) { return "tags", nil }))
 	if _, err := c.Do(ctx, "DELETE", address, nethttp.Header{headerTreeSum: resp.Header[headerTreeSum]}, nil, 0); !errors.Is(err, atoll.ErrConflict) {

@@ -15,7 +15,7 @@ import (
 func checkQuery(r *nethttp.Request) error {
 	query, malformed := url.ParseQuery(r.URL.RawQuery)
 	known, strict := parametersOf(r.Method, query)
-	if !strict || r.Method == nethttp.MethodGet && r.Header.Get(headerTree) == treeVersion { // Another server asks for a tree.
+	if !strict || r.Method == nethttp.MethodGet && r.Header.Get(headerTree) == treeRequest { // Another server asks for a tree.
 		return nil
 	}
 	if malformed != nil {

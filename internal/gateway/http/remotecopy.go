@@ -61,7 +61,7 @@ func (q *request) openSource() (release func(), err error) {
 }
 
 func (q *request) requestTree() (release func(), err error) {
-	query := "?stat&labels"
+	query := "?stat&labels" // Only release 0.5.0 needs to be asked for labels.
 	switch {
 	case q.r.Method == "MOVE":
 		query += "&move"
@@ -70,18 +70,16 @@ func (q *request) requestTree() (release func(), err error) {
 	case q.dav:
 		query += "&follow"
 	}
-	resp, err := q.callSource(nethttp.MethodGet, query, nethttp.Header{headerTree: {treeVersion}})
+	resp, err := q.callSource(nethttp.MethodGet, query, nethttp.Header{headerTree: {treeRequest}})
 	if err != nil {
 		return nil, err
 	}
 	release = func() { _ = resp.Body.Close() } // The copy has read all that it needs.
-	version := resp.Header.Get(headerTree)
-	if version != treeVersion && version != labelledTreeVersion {
+	if version := resp.Header.Get(headerTree); version != treeVersion {
 		err = fmt.Errorf("the primary of %q sends a tree of version %.16q: %w", q.name, version, atoll.ErrUnsupported)
 	} else {
 		q.moving = moveTicket{resp.Header.Get(headerTreeSum), resp.Header.Values(headerTreeLock)}
 		q.remote, err = newTreeReader(resp.Body)
-		q.remote.labels = version == labelledTreeVersion
 	}
 	if err != nil {
 		release()
@@ -112,12 +110,9 @@ func (q *request) sendTree() error {
 		return err
 	}
 	h.Set(headerTree, treeVersion)
-	if query.Has("labels") {
-		h.Set(headerTree, labelledTreeVersion)
-	}
 	h.Set("Content-Type", "application/octet-stream")
 	out := bufio.NewWriterSize(responseBody{q}, uncountedBytes)
-	tree := treeWriter{w: out, from: q.source(), shallow: query.Has("shallow"), labels: query.Has("labels"), sent: map[uint64]bool{}}
+	tree := treeWriter{w: out, from: q.source(), shallow: query.Has("shallow"), sent: map[uint64]bool{}}
 	if err = tree.node(&from.attr); err == nil {
 		err = out.Flush()
 	}

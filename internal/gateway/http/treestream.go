@@ -14,8 +14,8 @@ import (
 
 // The primary of a copy's destination reads the source from its primary in one response.
 //
-//	request   GET /fs/NAME:/PATH?stat with Atoll-Tree: 1; the query may add follow, shallow, move and labels
-//	response  Atoll-Tree: 1, or 2 if it has labels; the body is a node
+//	request   GET /fs/NAME:/PATH?stat&labels with Atoll-Tree: 1; the query may add follow, shallow and move
+//	response  Atoll-Tree: 2; the body is a node
 //
 //	node       inode number (64 bits), mode, links, user, group, device (32 each),
 //	           size, mtime, ctime (64 each); then one of the following, or nothing for a
@@ -24,15 +24,15 @@ import (
 //	file       list of { offset (64), length (32), data }, xattrs, object
 //	directory  list of { string: the name, node } unless shallow, xattrs, object
 //	xattrs     list of { string: the name, string: the value }
-//	object     only in version 2: change stamp (64), implicit (8), string: the S3 label
+//	object     change stamp (64), implicit (8), string: the S3 label
 //	list       the byte 1 before each item, the byte 0 at the end
 //	string     length (32), at most 64 KiB; bytes
 //
 // All numbers are big-endian. TLS between the servers protects the bytes.
 const (
-	headerTree          = "Atoll-Tree"
-	treeVersion         = "1"
-	labelledTreeVersion = "2"
+	headerTree  = "Atoll-Tree"
+	treeRequest = "1"
+	treeVersion = "2"
 
 	maxTreeString = fs.MaxAttrValue
 )
@@ -53,7 +53,6 @@ type treeWriter struct {
 	w       io.Writer
 	from    source
 	shallow bool
-	labels  bool
 	sent    map[uint64]bool // The keys are the inodes with several links.
 }
 
@@ -98,7 +97,7 @@ func (t *treeWriter) node(a *fs.Attr) error {
 		return t.put(target)
 	}
 	o, err := t.from.object(a, func() error { return t.contents(a) })
-	if err != nil || !t.labels {
+	if err != nil {
 		return err
 	}
 	return t.put(o.Stamp, o.Implicit, o.Label)
@@ -135,10 +134,9 @@ func (t *treeWriter) child(ch child) error {
 
 // treeReader is the source that decodes a treeWriter's output.
 type treeReader struct {
-	r      *bufio.Reader
-	root   fs.Attr
-	labels bool   // The stream has version 2.
-	buf    []byte // The caller sets buf before it reads data.
+	r    *bufio.Reader
+	root fs.Attr
+	buf  []byte // The caller sets buf before it reads data.
 }
 
 func newTreeReader(r io.Reader) (t *treeReader, err error) {
@@ -193,7 +191,7 @@ func (t *treeReader) node() (fs.Attr, error) {
 }
 
 func (t *treeReader) object(a *fs.Attr, read func() error) (o fs.Object, err error) {
-	if err := read(); err != nil || !t.labels {
+	if err := read(); err != nil {
 		return o, err
 	}
 	if err := cmp.Or(t.get(&o.Stamp), t.get(&o.Implicit)); err != nil {

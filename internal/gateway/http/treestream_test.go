@@ -13,21 +13,19 @@ import (
 )
 
 // recodeTree decodes a stream and encodes it again.
-func recodeTree(stream []byte) ([]byte, error) { return recodeVersion(stream, false) }
-
-func recodeVersion(stream []byte, labels bool) ([]byte, error) {
+func recodeTree(stream []byte) ([]byte, error) {
 	r, err := newTreeReader(bytes.NewReader(stream))
 	if err != nil {
 		return nil, err
 	}
-	r.buf, r.labels = make([]byte, 16), labels
+	r.buf = make([]byte, 16)
 	var out bytes.Buffer
-	err = (&treeWriter{w: &out, from: r, labels: labels, sent: map[uint64]bool{}}).node(&r.root)
+	err = (&treeWriter{w: &out, from: r, sent: map[uint64]bool{}}).node(&r.root)
 	return out.Bytes(), err
 }
 
 func TestTreeStreamGolden(t *testing.T) {
-	golden, err := os.ReadFile("testdata/v1.tree")
+	golden, err := os.ReadFile("testdata/v2.tree")
 	no(t, err)
 	if got, err := recodeTree(golden); err != nil || !bytes.Equal(got, golden) {
 		t.Errorf("recoded as %x, %v", got, err)
@@ -40,7 +38,7 @@ func TestTreeStreamGolden(t *testing.T) {
 }
 
 func FuzzTreeStream(f *testing.F) {
-	golden, err := os.ReadFile("testdata/v1.tree")
+	golden, err := os.ReadFile("testdata/v2.tree")
 	no(f, err)
 	f.Add(golden)
 	f.Fuzz(func(t *testing.T, stream []byte) {
@@ -58,7 +56,7 @@ func TestMoveKeepsChangedSource(t *testing.T) {
 	c, _ := serve(t)
 	ctx, tree, dir := t.Context(), files.At(c.Do, "now"), files.Address("now", "dir")
 	no(t, tree.Put(ctx, "dir/sub/f", strings.NewReader("old"), 3, files.Attrs{}))
-	resp, err := c.Do(ctx, "GET", dir+"?stat&move", nethttp.Header{headerTree: {treeVersion}}, nil, 0)
+	resp, err := c.Do(ctx, "GET", dir+"?stat&move", nethttp.Header{headerTree: {treeRequest}}, nil, 0)
 	no(t, err)
 	no(t, resp.Body.Close())
 	no(t, tree.WritePiece(ctx, "dir/sub/f", []byte("new"), 0))
