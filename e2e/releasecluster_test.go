@@ -17,8 +17,9 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// Three stopped servers of each release start with this program as one cluster, and migrate it if they must. They have all their data, take writes
-// after finalizing, and go on without one of them. The servers keep their addresses, so the test needs a network of its own.
+// Three stopped servers of each release start with this program as one cluster, and migrate it if they must; the first release's
+// migration is killed at each step. They have all their data, take writes after finalizing, and go on without one of them.
+// The servers keep their addresses, so the test needs a network of its own.
 func TestReleasedClusters(t *testing.T) {
 	tiertest.Extended(t)
 	needRoot(t)
@@ -91,6 +92,9 @@ func testReleasedCluster(t *testing.T, r release) {
 	unpackArchive(t, r.clusterArchive(), dir, &first.mediaContents)
 	for _, s := range c.all {
 		extendCertificate(t, s.data, filepath.Join(first.data, "ca"))
+	}
+	if r == releases[0] {
+		interruptMigration(t, c, r)
 	}
 	c.together((*server).start)
 	c.healthy(first.server, len(c.all))

@@ -81,6 +81,20 @@ func testRollingUpgrade(t *testing.T) {
 	}
 }
 
+// A migration takes a server that is cut off for a stopped one. That server stops when it finds a level that it does not know.
+func TestServerStopsBelowTheClustersLevel(t *testing.T) {
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		s := start(t, testConfig(t, testDir(t)), Options{})
+		defer mustStop(t, s)
+		if err := s.cat.RaiseLevel(t.Context(), catalog.Level+1); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the server fails", func() bool { return len(s.Failed()) > 0 })
+		want(t, <-s.Failed(), atoll.ErrVersion)
+	})
+}
+
 func TestAutoFinalize(t *testing.T) {
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) {
