@@ -76,10 +76,8 @@ func (r *comparison) blockTargets() []target {
 		gateway := three.target("gateway"+v.suffix, 1)
 		gateway.takes = filled
 		all = append(all, three.target("three"+v.suffix, 0), gateway, one.target("one"+v.suffix, 0))
-		if v.suffix == "" { // an older binary may not encrypt
-			key, _ := crypt.GenerateKey()
-			all = append(all, r.volumeSetup(v.layout(3, "--key-command", "echo "+key), "writethrough").target("encrypted", 0))
-		}
+		key, _ := crypt.GenerateKey()
+		all = append(all, r.volumeSetup(v.layout(3, "--key-command", "echo "+key), "writethrough").target("encrypted"+v.suffix, 0))
 		if r.targets.String() != "" && r.targets.MatchString("writeback") { // These writes are not durable.
 			all = append(all, r.volumeSetup(v.layout(1), "volatile").target("writeback"+v.suffix, 0))
 		}

@@ -93,7 +93,7 @@ func (c *cluster) start(ctx context.Context) error {
 	}
 	cmd := c.group.command(c.bin, rig.Override(args)...)
 	cmd.Stderr = os.Stderr
-	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.
+	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one.
 	cmd.Env = append(cmd.Env, c.env...)
 	if err := c.host.within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)

@@ -47,10 +47,8 @@ func (b *versionsBench) mount(ctx context.Context) error {
 			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive, atPrimary),
 			remoteRowsOnly(r.mountTarget("gateway"+v.suffix, three, archive, atPrimary, atGateway)),
 			remoteRowsOnly(r.mountTarget("sole"+v.suffix, three, archive, atGateway)),
-			remoteRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)))
-		if v.suffix == "" { // An earlier release has no exclusive mounts.
-			targets = append(targets, remoteRowsOnly(r.mountTarget("exclusive", three, archive, exclusive)))
-		}
+			remoteRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)),
+			remoteRowsOnly(r.mountTarget("exclusive"+v.suffix, three, archive, exclusive)))
 	}
 	return r.measureAll(ctx, append(targets, remoteRowsOnly(r.cephFSTarget(archive))))
 }

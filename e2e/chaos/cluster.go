@@ -87,11 +87,8 @@ func (c *Cluster) join(ctx context.Context, name string, controller bool) error 
 	if controller {
 		roles = "controller,node,gateway"
 	}
-	s.Args = []string{"--disk", s.Disk, "--roles", roles, "--nbd", s.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M"}
+	s.Args = []string{"--disk", s.Disk, "--roles", roles, "--nbd", s.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M", "--s3", s3Addr}
 	s.Args = append(s.Args, c.keys.serverFlags()...)
-	if servesS3(ctx, c.World.Program) {
-		s.Args = append(s.Args, "--s3", s3Addr)
-	}
 	if c.keyFile != "" {
 		s.Args = append(s.Args, "--key-file", c.keyFile)
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -22,18 +21,9 @@ const (
 	objectsKept = 6
 )
 
-// servesS3 reports whether a program has the S3 gateway, which an older release under test lacks.
-func servesS3(ctx context.Context, program string) bool {
-	help, _ := exec.CommandContext(ctx, program, "server", "--help").Output() // A program that fails here also fails to start.
-	return bytes.Contains(help, []byte("--s3 "))
-}
-
 // addObjects gives one bucket clients at two servers. Each reads its objects back at the other's server.
 func (l *Load) addObjects(ctx context.Context, _ uint64) error {
 	first := l.c.Servers[0]
-	if !slices.Contains(first.Args, "--s3") {
-		return nil
-	}
 	if _, err := first.Atoll(ctx, "s3", "bucket", "create", bucket); err != nil {
 		return err
 	}

@@ -15,6 +15,6 @@
 // To add a gateway, implement driver and add it to drivers, both in suite_test.go.
 //
 // ATOLL_ENTRY_PROGRAM and ATOLL_PRIMARY_PROGRAM name other binaries for the server that clients
-// connect to and for the primaries, for example that of an earlier release. To test only that
+// connect to and for the primaries, for example that of the last release. To test only that
 // such servers work together, add -skip TestConformance/other_users.
 package gateways

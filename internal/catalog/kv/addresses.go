@@ -124,9 +124,6 @@ func (b *addressBook) ask(ctx context.Context, conf *tls.Config, addr string) (a
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return addressMessage{}, err
 	}
-	if conn.ConnectionState().NegotiatedProtocol != addressALPN {
-		return addressMessage{}, fmt.Errorf("it runs an older release: %w", atoll.ErrVersion)
-	}
 	if err := json.NewEncoder(conn).Encode(b.message()); err != nil {
 		return addressMessage{}, err
 	}

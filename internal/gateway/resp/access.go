@@ -24,7 +24,7 @@ func (s *Server) watchAccess(as alias, o *opened) {
 }
 
 // watchRemoteAccess closes the connection if its user loses access before life, which is that of its session at a
-// primary, ends. A primary of an older release does not notice every loss.
+// primary, ends.
 func (c *conn) watchRemoteAccess(life context.Context, primary *Elsewhere) {
 	if primary.Hold == nil {
 		return

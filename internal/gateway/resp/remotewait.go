@@ -12,7 +12,7 @@ import (
 
 // A command that may wait for other clients, such as BLPOP, goes to a remote primary by itself.
 // Meanwhile its client is not away but blocked, as at the primary: it gets earlier replies and
-// messages. A primary of this release says when the wait begins, in a notice before the reply.
+// messages. The primary says when the wait begins, in a notice before the reply.
 
 // waitNotice begins the notice. Two strings follow: the id of the session at the primary, and the request to send if
 // the wait has to begin again, which is empty if that is the same.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -53,7 +52,7 @@ func (w *clockWatcher) step(ctx context.Context) {
 		}
 	}
 	s.cat.Clock().SetPeers(origins)
-	problems := skewProblems(hostClock{s.session().Process().Host, s.cat.Clock().Origin()}, others, s.leads())
+	problems := skewProblems(hostClock{s.session().Process().Host, s.cat.Clock().Origin()}, others)
 	s.mu.Lock()
 	s.mu.clocks = problems
 	s.mu.Unlock()
@@ -132,32 +131,26 @@ type hostClock struct {
 }
 
 // skewProblems reports this server's clock if it disagrees with the majority, or if there is none, with any other.
-// The leader also reports the others that a majority outvotes, since older releases do not report themselves.
-func skewProblems(own hostClock, others []hostClock, leads bool) []catalog.Problem {
+func skewProblems(own hostClock, others []hostClock) []catalog.Problem {
 	all := []clock.Origin{own.origin}
 	for _, o := range others {
 		all = append(all, o.origin)
 	}
-	found := map[string]catalog.Problem{}
-	check := func(c hostClock, against clock.Origin, whose string) {
-		if by := c.origin.Sub(against); by.Abs() > clock.MaxSkew {
-			found[c.host] = skewProblem(c.host, by, whose)
+	var found []catalog.Problem
+	check := func(against clock.Origin, whose string) {
+		if by := own.origin.Sub(against); by.Abs() > clock.MaxSkew {
+			found = []catalog.Problem{skewProblem(own.host, by, whose)}
 		}
 	}
 	if majority, agreed := clock.Majority(all); agreed {
-		if leads {
-			for _, o := range others {
-				check(o, majority, "the other servers'")
-			}
-		}
-		check(own, majority, "the other servers'")
+		check(majority, "the other servers'")
 	} else {
 		slices.SortFunc(others, func(a, b hostClock) int { return cmp.Compare(a.host, b.host) })
 		for _, o := range others {
-			check(own, o.origin, "that of "+o.host)
+			check(o.origin, "that of "+o.host)
 		}
 	}
-	return slices.SortedFunc(maps.Values(found), func(a, b catalog.Problem) int { return cmp.Compare(a.Object, b.Object) })
+	return found
 }
 
 func skewProblem(host string, by time.Duration, whose string) catalog.Problem {

@@ -7,12 +7,11 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// expireHosts ends the maintenance of hosts whose time is over. The host's own servers do so too,
-// because a leader of an older release would not.
+// expireHosts ends the maintenance of hosts whose time is over.
 func (w *Worker) expireHosts(ctx context.Context, now time.Time) error {
 	known := w.cat.State().Maintenance
 	for host := range known {
-		if !known.Over(host, now) || host != w.opts.Host && !w.leads() {
+		if !known.Over(host, now) {
 			continue
 		}
 		ended := false

@@ -41,7 +41,7 @@ func (w *Worker) lead(ctx context.Context) {
 			}
 			return nil
 		}},
-		periodic.Job{Name: "end the maintenance of a host", Run: w.atClusterTime(w.expireHosts)},
+		periodic.Job{Name: "end the maintenance of a host", If: w.leads, Run: w.atClusterTime(w.expireHosts)},
 		step("raise the format level", w.raiseLevel),
 		step("rotate the CA", w.opts.StepAuthorities),
 		trash,

@@ -40,8 +40,6 @@ type Options struct {
 	Client func(catalog.Process) (*api.Client, error)
 	// StepAuthorities advances a rotation of the CA.
 	StepAuthorities func(context.Context) error
-	// Host is the name of this server's host.
-	Host string
 	// Leads reports whether this server is the elected controller.
 	Leads func() bool
 	// Note records an event.

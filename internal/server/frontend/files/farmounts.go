@@ -197,8 +197,7 @@ func (f *Mounts) enter() bool {
 func (d *fileGateway) mount(w http.ResponseWriter, r *http.Request) {
 	f := d.mounts
 	if !mayMount(r) {
-		api.WriteError(w, http.StatusForbidden, api.WithHint(fmt.Errorf("mounting on a machine without a server: %w", atoll.ErrDenied),
-			"this release of the client needs root's token; a later one mounts with a user's own credential"))
+		api.WriteError(w, http.StatusForbidden, fmt.Errorf("mounting with the rights of root: %w", atoll.ErrDenied))
 		return
 	}
 	if !f.enter() {

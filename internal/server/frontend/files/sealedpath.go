@@ -16,7 +16,7 @@ import (
 
 // sealedPrefix begins a path in the list of mounts that is encrypted, because its file system is.
 // The medium's ID, a slash and the hex of crypt.Keyring.Seal follow. No plain path begins with a
-// slash. An older release finds no such directory, where a new field would have it mount the root.
+// slash.
 const sealedPrefix = "/sealed-1/"
 
 // sealPath returns the encrypted form of a mount's path, or "" if it needs none.

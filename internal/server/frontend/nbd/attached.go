@@ -31,11 +31,6 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	if err := export.RequireRecorded(rec, c.Attachment); err != nil {
 		return nil, nbd.Info{}, err
 	}
-	if f := s.FollowerOf(rec.ID); f != nil && f.At.Load() != nil { // The device may have used it while the primary was older.
-		if err := s.nbd.AwaitGone(ctx, f.dev); err != nil {
-			return nil, nbd.Info{}, err
-		}
-	}
 	local, remote, err := s.env.Router.Open(ctx, r)
 	info := nbd.Info{Name: rec.Name, Description: export.Describe(rec, 0), ReadOnly: c.ReadOnly}
 	switch {
@@ -59,19 +54,13 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	return local.Device, info, nil
 }
 
-// forwardAttached gives a block device a connection of its own to a remote primary. If that
-// does not know attachments, the device is served like a plain client.
+// forwardAttached gives a block device a connection of its own to a remote primary.
 func (s *Frontend) forwardAttached(ctx context.Context, primary *route.Remote, c *nbd.Session, info nbd.Info) (nbd.Device, nbd.Info, error) {
 	remote, err := s.followers.dialWith(ctx, primary, info.Name, nbd.DialOptions{Attachment: &c.Attachment})
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
 	info.Epochs, _ = remote.Attached()
-	if info.Epochs.Primary == 0 {
-		remote.close()
-		dev, err := s.followers.open(ctx, primary.Rec, info.Name)
-		return dev, info, err
-	}
 	s.hangupAfter(remote.Done(), c)
 	return attachedRemote{remote}, info, nil
 }

@@ -71,7 +71,7 @@ type Target struct {
 	leave   func()
 	local   *export.Volume // local is nil if the primary is remote.
 
-	since   atoll.Epoch  // since is nbd.Epochs.Since, or 0 if the primary has not sent it.
+	since   atoll.Epoch  // since is nbd.Epochs.Since, or 0 without an attachment.
 	role    nbd.Role     // The primary assigns the role.
 	replays bool         // If set, changes are ordered, and logged if the primary is remote.
 	tenure  uint64       // Targets have the same tenure if no other writer came between them.

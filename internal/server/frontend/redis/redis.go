@@ -185,8 +185,7 @@ func (s *Frontend) listenSentinel() (*listen.Listener, error) {
 	return l, nil
 }
 
-// trusted is the name of clients who give a password but no name, and of those that need not
-// log in at servers of an older release: root.
+// trusted is the name of clients who give a password but no name: root.
 const trusted = "default"
 
 // accountOf returns the name that a Redis user has in the catalog.

@@ -34,9 +34,7 @@ import { showPath } from './paths.js'
  */
 export async function readObjectVersions(source, path, signal) {
   const response = await request('GET', `${fileURL(source, path)}?object-versions`, { signal })
-  if (response.headers.get('Content-Type') === 'application/json') return response.json()
-  await response.body?.cancel() // A primary of a release without versioning sends the directory's listing.
-  return { versioning: false, versions: [] }
+  return response.json()
 }
 
 /**
