@@ -156,7 +156,7 @@ func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
 			if !now.Passed(k.Created, k.Expires) {
 				continue
 			}
-			if err := c.RemoveAccessKey(ctx, k.ID); err != nil {
+			if err := c.removeAccessKey(ctx, k); err != nil {
 				return err
 			}
 			continue
@@ -185,9 +185,11 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 	ctx, done := bound(ctx)
 	defer done()
 	w, key := c.mark(), accessKeyPrefix+k.ID
-	_, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: key, Rev: k.Rev}, {Key: keyEncryption, Rev: e.Rev}}, Then: []Op{{Key: key, Value: encode(w, k)}}, Read: []string{key},
-	})
+	t := Txn{If: []Cmp{{Key: key, Rev: k.Rev}, {Key: keyEncryption, Rev: e.Rev}}, Then: []Op{{Key: key, Value: encode(w, k)}}, Read: []string{key}}
+	if k.Standby && k.Rev != 0 { // A key that returns to standby is not revoked.
+		t.Then = append(t.Then, Op{Key: k.markerKey(), Delete: true})
+	}
+	_, ok, err := c.commit(ctx, w, t)
 	if err == nil && !ok {
 		err = atoll.ErrConflict
 	}
@@ -289,12 +291,17 @@ func (c *Catalog) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
 	return keys, nil
 }
 
-// RemoveAccessKey deletes a key. One that is not there is no error.
-func (c *Catalog) RemoveAccessKey(ctx context.Context, id string) error {
+// removeAccessKey deletes a key that has ended only here, so that no mirror takes it for revoked.
+func (c *Catalog) removeAccessKey(ctx context.Context, k AccessKey) error {
+	return c.deleteAccessKey(ctx, k.ID, Op{Key: k.markerKey(), Delete: true})
+}
+
+// deleteAccessKey deletes a key, together with other operations. One that is not there is no error.
+func (c *Catalog) deleteAccessKey(ctx context.Context, id string, also ...Op) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := accessKeyPrefix + id
-	if _, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}}); err != nil {
+	if _, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: append(also, Op{Key: key, Delete: true}), Read: []string{key}}); err != nil {
 		return fmt.Errorf("remove access key %s: %w", id, err)
 	}
 	return nil

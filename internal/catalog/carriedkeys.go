@@ -148,7 +148,7 @@ func (c *Catalog) ActivateAccessKey(ctx context.Context, k AccessKey, u User, ri
 func (c *Catalog) DetachAccessKey(ctx context.Context, k AccessKey, mirror string, keep bool, ring *crypt.Keyring) error {
 	k.Mirrors = slices.DeleteFunc(slices.Clone(k.Mirrors), func(id string) bool { return id == mirror })
 	if len(k.Mirrors) == 0 && !keep {
-		return c.RemoveAccessKey(ctx, k.ID)
+		return c.removeAccessKey(ctx, k)
 	}
 	if err := c.putAccessKey(ctx, k, ring); err != nil {
 		return fmt.Errorf("update access key %s: %w", k.ID, err)

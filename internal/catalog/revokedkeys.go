@@ -6,7 +6,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -14,6 +16,13 @@ import (
 
 // Both clusters of a mirror can have a key as their own after the roles have changed. That the source does not offer a
 // key proves nothing then, since it may never have got it. So a mirror's record lists the revoked ones.
+//
+// A revocation is only a deletion, which even a full etcd accepts, and listing it may fail. So each key that a mirror
+// may carry gets a marker beforehand. Every other removal takes the marker along, and one that has outlived its key
+// stands for a revocation that is yet to be listed.
+
+// keyMarkerPrefix has those markers by fingerprint: each is an AccessKey without its secret and limits.
+const keyMarkerPrefix = root + "s3key-marker/"
 
 // maxRevokedKeys bounds that list, which the follower reads with each snapshot.
 const maxRevokedKeys = maxUserAccessKeys
@@ -24,43 +33,112 @@ func (k *AccessKey) Fingerprint() string { return fingerprint(k.ID, k.Created) }
 // Fingerprint is AccessKey.Fingerprint.
 func (k CarriedKey) Fingerprint() string { return fingerprint(k.ID, k.Created) }
 
+func (k *AccessKey) markerKey() string { return keyMarkerPrefix + k.Fingerprint() }
+
 func fingerprint(id string, created time.Time) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", id, created.UnixNano()))
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// RevokeAccessKeys deletes keys, after it has listed them in the mirrors that may have carried them.
+// RevokeAccessKeys deletes keys, and lists them in the mirrors that may have carried them. If that fails,
+// TrackAccessKeys does it later.
 func (c *Catalog) RevokeAccessKeys(ctx context.Context, keys ...AccessKey) error {
-	if len(keys) == 0 {
-		return nil
-	}
-	for _, m := range c.State().Mirrors {
-		if err := c.listRevoked(ctx, m, keys); err != nil && !errors.Is(err, atoll.ErrNotExist) {
-			return fmt.Errorf("revoke access keys in mirror %q: %w", m.Name, err)
-		}
-	}
 	for _, k := range keys {
-		if err := c.RemoveAccessKey(ctx, k.ID); err != nil {
+		if err := c.deleteAccessKey(ctx, k.ID); err != nil {
 			return err
 		}
+	}
+	active := slices.DeleteFunc(slices.Clone(keys), func(k AccessKey) bool { return k.Standby })
+	if err := c.listRevoked(ctx, active); err != nil {
+		c.log.WarnContext(ctx, "revoked access keys not listed in the mirrors; their next snapshot does that", "err", err)
 	}
 	return nil
 }
 
-func (c *Catalog) listRevoked(ctx context.Context, m Mirror, keys []AccessKey) error {
-	media, err := c.MediaOf(ctx, m.Media)
+// TrackAccessKeys gives a marker to the keys that a mirror may carry, and lists the revocations that were not listed.
+// Call it before keys are sent, and before they are accepted.
+func (c *Catalog) TrackAccessKeys(ctx context.Context, m Mirror) error {
+	carries, err := c.mayCarry(ctx, m)
 	if err != nil {
-		return err
+		return fmt.Errorf("track the access keys of mirror %q: %w", m.Name, err)
 	}
+	// One scan shows keys and markers at one revision.
+	kvs, _, err := c.scan(ctx, strings.TrimSuffix(accessKeyPrefix, "/"), "", 0)
+	keys, markers := []AccessKey{}, map[string]AccessKey{}
+	for i := 0; i < len(kvs) && err == nil; i++ {
+		k := AccessKey{Rev: kvs[i].Mod}
+		if err = decode(kvs[i], &k); strings.HasPrefix(kvs[i].Key, keyMarkerPrefix) {
+			markers[kvs[i].Key] = k
+		} else if !k.Standby {
+			keys = append(keys, k)
+		}
+	}
+	for _, k := range keys {
+		if err == nil && carries(k) && markers[k.markerKey()].Rev < k.Rev {
+			err = c.putMarker(ctx, k)
+		}
+		delete(markers, k.markerKey())
+	}
+	if err == nil {
+		err = c.listRevoked(ctx, slices.SortedFunc(maps.Values(markers), func(a, b AccessKey) int { return cmp.Compare(a.Rev, b.Rev) }))
+	}
+	if err != nil {
+		return fmt.Errorf("track the access keys of mirror %q: %w", m.Name, err)
+	}
+	return nil
+}
+
+// putMarker does nothing if the key has changed since it was read.
+func (c *Catalog) putMarker(ctx context.Context, k AccessKey) error {
+	ctx, done := bound(ctx)
+	defer done()
+	w, marker := c.mark(), AccessKey{ID: k.ID, Created: k.Created, User: k.User, BucketOwner: k.BucketOwner, Mirrors: k.Mirrors}
+	_, _, err := c.commit(ctx, w, Txn{
+		If: []Cmp{{Key: accessKeyPrefix + k.ID, Rev: k.Rev}}, Then: []Op{{Key: k.markerKey(), Value: encode(w, marker)}}, Read: []string{k.markerKey()},
+	})
+	return err
+}
+
+// mayCarry returns a function that reports whether a mirror has brought a key, or may have sent it.
+func (c *Catalog) mayCarry(ctx context.Context, m Mirror) (func(AccessKey) bool, error) {
+	media, err := c.MediaOf(ctx, m.Media)
 	owners := map[string]bool{}
 	for _, rec := range media {
 		if rec.Kind == KindFS {
 			owners[cmp.Or(rec.Owner, Root)] = true
 		}
 	}
+	return func(k AccessKey) bool {
+		return slices.Contains(k.Mirrors, m.ID) || owners[cmp.Or(k.BucketOwner, k.User)]
+	}, err
+}
+
+// listRevoked lists deleted keys in all mirrors that may have carried them, and then deletes their markers.
+func (c *Catalog) listRevoked(ctx context.Context, keys []AccessKey) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	for _, m := range c.State().Mirrors {
+		if err := c.listRevokedIn(ctx, m, keys); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return fmt.Errorf("list revoked keys in mirror %q: %w", m.Name, err)
+		}
+	}
+	for _, k := range keys {
+		if _, err := c.deleteIfPresent(ctx, k.markerKey()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Catalog) listRevokedIn(ctx context.Context, m Mirror, keys []AccessKey) error {
+	carries, err := c.mayCarry(ctx, m)
+	if err != nil {
+		return err
+	}
 	var revoked []string
 	for _, k := range keys {
-		if !k.Standby && (slices.Contains(k.Mirrors, m.ID) || owners[cmp.Or(k.BucketOwner, k.User)]) {
+		if carries(k) {
 			revoked = append(revoked, k.Fingerprint())
 		}
 	}
@@ -72,9 +150,5 @@ func (c *Catalog) listRevoked(ctx context.Context, m Mirror, keys []AccessKey) e
 		m.RevokedKeys = all[max(len(all)-maxRevokedKeys, 0):]
 		return nil
 	})
-	// A full catalog must not keep a leaked key alive here.
-	if errors.Is(err, atoll.ErrNoSpace) {
-		return nil
-	}
 	return err
 }

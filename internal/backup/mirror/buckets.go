@@ -44,7 +44,7 @@ type offeredBucket struct {
 
 // offerBuckets returns the JSON of a bucketOffer, or "" if the mirror has no buckets.
 func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, error) {
-	offer := bucketOffer{Format: bucketsFormat, Revoked: m.RevokedKeys}
+	offer := bucketOffer{Format: bucketsFormat}
 	for i := range m.Media {
 		rec, err := g.member(ctx, m, i)
 		if err != nil {
@@ -70,6 +70,13 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 	if offer.Keys, err = g.keysFor(ctx, m, offer.Buckets); err != nil {
 		return "", err
 	}
+	if err := g.trackKeys(ctx, m); err != nil {
+		return "", err
+	}
+	if m, err = g.find(ctx, m.Name, m.ID); err != nil {
+		return "", err
+	}
+	offer.Revoked = m.RevokedKeys
 	text, err := json.Marshal(offer)
 	return string(text), err
 }
@@ -182,7 +189,10 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 			owners = append(owners, b.Owner)
 		}
 	}
-	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+	if err := g.trackKeys(ctx, m); err != nil {
+		return err
+	}
+	m, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
 		now.Owners = owners
 		return requirePending(*now, r.Newest)
 	})
@@ -196,6 +206,11 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 		b, found := bucketOf(sameName, k.User, k.Bucket, k.BucketOwner)
 		return !found || k.User != b.Owner.Name || slices.Contains(m.RevokedKeys, k.Fingerprint())
 	}))
+}
+
+// trackKeys completes the mirror's list of revoked keys. While the catalog is full, that waits for a later snapshot.
+func (g *Manager) trackKeys(ctx context.Context, m catalog.Mirror) error {
+	return g.tolerate(m, g.cat.TrackAccessKeys(ctx, m))
 }
 
 // followRevocations revokes the keys that the other cluster has revoked, also those that were created here.
@@ -314,7 +329,7 @@ func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 			return err
 		}
 	}
-	return g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+	err := g.eachKey(ctx, m, func(k catalog.AccessKey) error {
 		u, exists := users[k.User]
 		if !exists || !k.Standby && (len(k.OnlyBuckets) == 0 || !k.BelongsTo(u)) {
 			return nil
@@ -332,6 +347,10 @@ func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
 		}
 		return err
 	})
+	if err != nil || len(m.Owners) == 0 {
+		return err
+	}
+	return g.trackKeys(ctx, m)
 }
 
 // detachKeys removes the keys on standby of a mirror that ends. The others become this cluster's own.
