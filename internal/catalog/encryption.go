@@ -18,8 +18,13 @@ type Encryption struct {
 	Key crypt.KeyID `json:"key"`
 	// Former lists the keys that some media's keys may still be wrapped with, during a rotation.
 	Former []crypt.KeyID `json:"former,omitempty"`
-	Rev    int64         `json:"-"`
+	// Retired lists the last keys that rotations have replaced. Release 0.5.0 drops it at a rotation.
+	Retired []crypt.KeyID `json:"retired,omitempty"`
+	Rev     int64         `json:"-"`
 }
+
+// maxRetiredKeys bounds Encryption.Retired.
+const maxRetiredKeys = 256
 
 // Needed lists the keys that a server must have to open every medium.
 func (e Encryption) Needed() []crypt.KeyID {
@@ -180,7 +185,9 @@ func (c *Catalog) changeKey(ctx context.Context, id atoll.MediumID, cond Cmp, ch
 // that the servers have it. FinishRotation does the rest. It may fail with ErrKeyChanged.
 func (c *Catalog) BeginRotation(ctx context.Context, e Encryption, id crypt.KeyID) error {
 	former := slices.DeleteFunc(e.Needed(), func(old crypt.KeyID) bool { return old == id })
-	if err := c.putEncryption(ctx, Encryption{Key: id, Former: former, Rev: e.Rev}); err != nil {
+	retired := append(slices.Clone(e.Retired), e.Key)
+	retired = retired[max(len(retired)-maxRetiredKeys, 0):]
+	if err := c.putEncryption(ctx, Encryption{Key: id, Former: former, Retired: retired, Rev: e.Rev}); err != nil {
 		return fmt.Errorf("rotate to cluster key %s: %w", id, err)
 	}
 	return nil
@@ -227,7 +234,7 @@ func (c *Catalog) FinishRotation(ctx context.Context, ring *crypt.Keyring) (chan
 		err = c.WrapWebhook(ctx, ring)
 	}
 	if err = cmp.Or(err, stuck); err == nil && len(e.Former) > 0 {
-		err = c.putEncryption(ctx, Encryption{Key: e.Key, Rev: e.Rev})
+		err = c.putEncryption(ctx, Encryption{Key: e.Key, Retired: e.Retired, Rev: e.Rev})
 	}
 	if errors.Is(err, ErrKeyChanged) {
 		if now, readErr := c.Encryption(ctx); readErr == nil && now.Key == e.Key && len(now.Former) == 0 {

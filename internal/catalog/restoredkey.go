@@ -34,11 +34,11 @@ func (c *Catalog) KeepEncrypting(ctx context.Context) error {
 }
 
 // RepeatRotation begins a rotation to the key that all servers list first, until the operator has reviewed the restore.
-// It returns that key, or "" if there is nothing to do.
+// It never goes back to a retired key. It returns the new key, or "" if there is nothing to do.
 func (c *Catalog) RepeatRotation(ctx context.Context) (crypt.KeyID, error) {
 	st := c.State()
 	key := st.preferredKey()
-	if !st.DeletionPaused() || st.Encryption.Key == "" || key == "" || slices.Contains(st.Encryption.Needed(), key) {
+	if !st.DeletionPaused() || st.Encryption.Key == "" || key == "" || slices.Contains(slices.Concat(st.Encryption.Needed(), st.Encryption.Retired), key) {
 		return "", nil
 	}
 	if err := c.BeginRotation(ctx, st.Encryption, key); err != nil {
