@@ -85,8 +85,16 @@ func TestRestoreGivesNothingToANamesake(t *testing.T) {
 				t.Errorf("%s belongs to %q and its medium to %q, want %q: %v", path, dir.Dir.Owner, rec.Owner, want, err)
 			}
 		}
-		if keys, err := cat.AccessKeys(ctx); err != nil || len(keys) != 1 || keys[0].User != "alice" {
-			t.Errorf("%d keys are restored, want only alice's: %v", len(keys), err)
+		keys, err := cat.AccessKeys(ctx)
+		if err != nil || len(keys) != 1 || keys[0].User != "alice" {
+			t.Fatalf("%d keys are restored, want only alice's: %v", len(keys), err)
+		}
+
+		clienttest.NoError(t, cat.RevokeAccessKeys(ctx, keys...))
+		out, err = c.root.Remotes.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", All: true})
+		clienttest.NoError(t, err)
+		if out.Cluster.Omitted != 0 || out.Cluster.AccessKeys != 0 {
+			t.Errorf("a repeated restore fails for %d entries, and brings back %d keys: %q", out.Cluster.Omitted, out.Cluster.AccessKeys, out.Notes)
 		}
 	})
 }

@@ -176,11 +176,8 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 	if !again {
 		r.restoreSettings(ctx, c, trusted)
 	}
-	failures := r.out.Cluster.Omitted
-	if err := r.restoreKeys(ctx, c, again, trusted); err != nil {
-		return err
-	}
-	if complete && r.out.Cluster.Omitted == failures {
+	finished, err := r.restoreKeys(ctx, c, again, trusted)
+	if err == nil && complete && finished {
 		_, err = r.svc.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
 	}
 	return err
@@ -314,16 +311,17 @@ func checkAllowHoles(q *atollv1.RestoreFromRemoteRequest) error {
 }
 
 // restoreKeys adds the access keys of a description, unless an earlier restore has. If the description
-// is not trusted, a key is added only for a user who came from it.
-func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, again, trusted bool) error {
+// is not trusted, a key is added only for a user who came from it. finished says that a repeated restore could add no more.
+func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, again, trusted bool) (finished bool, _ error) {
 	all := slices.Concat(c.AccessKeys, c.SignOnKeys)
 	if len(all) == 0 {
-		return nil
+		return true, nil
 	}
 	keys, err := r.svc.cat.ImportKeys(ctx, r.svc.keys)
 	if err != nil {
-		return err
+		return false, err
 	}
+	finished = true
 	saved := map[string]offsite.User{}
 	for _, u := range c.Users {
 		saved[u.Name] = u
@@ -346,13 +344,13 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		}
 		switch {
 		case ctx.Err() != nil:
-			return ctx.Err()
+			return false, ctx.Err()
 		case err != nil:
 			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
 		case otherAccount || !saved[u.Name].Is(u):
-			err = fmt.Errorf("access key %.20q: its user %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, u.Name, atoll.ErrDenied)
+			err = fmt.Errorf("access key %.20q: its user %q %w", k.ID, u.Name, errOtherPerson)
 		case othersBucket:
-			err = fmt.Errorf("access key %.20q: its bucket's owner %q is another person here; create a new key, or remove that user and repeat: %w", k.ID, k.BucketOwner, atoll.ErrDenied)
+			err = fmt.Errorf("access key %.20q: its bucket's owner %q %w", k.ID, k.BucketOwner, errOtherPerson)
 		case !trusted && !sameUser:
 			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
 		default:
@@ -362,10 +360,15 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		if err == nil {
 			r.out.Cluster.AccessKeys++
 			r.svc.note(ctx, catalog.CallEvent(k.ID, "", "restore access key of user %s", u.Name))
+		} else if !errors.Is(err, errOtherPerson) {
+			finished = false
 		}
 	}
-	return nil
+	return finished, nil
 }
+
+// errOtherPerson leaves a key out permanently. To wait for it would let each repeated restore bring back what was removed since.
+var errOtherPerson = fmt.Errorf("is another person here; create a new key: %w", atoll.ErrDenied)
 
 // pauseAccess has the operator review the passwords and keys that a description is about to bring, because the store may
 // not have heard of their end. A cluster in use keeps serving its own users, unless the store is known to be of the past.
