@@ -173,6 +173,22 @@ func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 	return withFreeName(m, 0, func(m Medium) (Medium, error) { return c.putFoundMedium(ctx, m) })
 }
 
+// PutFoundProps replaces the record that was read at m.Rev, whose properties the caller has changed. Unlike UpdateMedium
+// it checks no other field, so no record can hold up the reconciliation. It may fail with ErrConflict.
+func (c *Catalog) PutFoundProps(ctx context.Context, m Medium) error {
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), recordKey(m.ID)
+	_, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: m.Rev}, comparing()}, Then: []Op{{Key: key, Value: encode(w, m)}}, Read: []string{key}})
+	if err == nil && !ok {
+		err = atoll.ErrConflict
+	}
+	if err != nil {
+		return fmt.Errorf("update medium %q: %w", m.Name, err)
+	}
+	return nil
+}
+
 // YieldName frees a live medium's name for a newer claim. The medium gets a name as from PutFoundMedium.
 func (c *Catalog) YieldName(ctx context.Context, m Medium) (Medium, error) {
 	return withFreeName(m, 1, func(m Medium) (Medium, error) { return c.UpdateMedium(ctx, m) })

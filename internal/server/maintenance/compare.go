@@ -202,7 +202,7 @@ func (c *comparer) fenceDevices(ctx context.Context) error {
 			return nil
 		}
 		settings.Attachments.Set(&m, "")
-		_, err := c.w.cat.UpdateMedium(ctx, m)
+		err := c.w.cat.PutFoundProps(ctx, m)
 		if err == nil {
 			count++
 		}

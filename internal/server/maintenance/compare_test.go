@@ -1,6 +1,8 @@
 package maintenance
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -10,6 +12,8 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -52,6 +56,39 @@ func TestLeftoversDoNotBlockReconciliation(t *testing.T) {
 		time.Sleep(time.Minute)
 		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
 			t.Fatalf("after the wait for nodes: %v, %v", found, err)
+		}
+	})
+}
+
+// The backup has volumes of a size that UpdateMedium refuses.
+func TestInvalidRecordDoesNotBlockFencing(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, names := t.Context(), []string{"one", "two"}
+		for _, name := range names {
+			m := c.owner.Create(name, 32)
+			m.Size = 1 << 20
+			settings.Attachments.Set(&m, "[{}]")
+			_, err := c.owner.Catalog.UpdateMedium(ctx, m)
+			c.must(err)
+		}
+		backup, err := c.owner.Catalog.Backup(ctx)
+		c.must(err)
+		for i, k := range backup.Keys {
+			backup.Keys[i].Value = bytes.Replace(k.Value, []byte(`"size":1048576`), []byte(`"size":1048577`), 1)
+		}
+		store := kv.NewMemory(kv.MemoryOptions{})
+		defer store.Close()
+		c.must(catalog.Load(ctx, store.Client("leader"), backup))
+		cat, err := catalog.Open(ctx, store.Client("leader"), nil)
+		c.must(err)
+		defer cat.Close()
+
+		comparer := comparer{w: &Worker{cat: cat, note: func(context.Context, catalog.Event) {}}}
+		c.must(comparer.fenceDevices(ctx))
+		for _, name := range names {
+			if m, err := cat.MediumByName(ctx, name); err != nil || m.Size != 1<<20+1 || settings.Attachments.Of(m) != "" {
+				t.Errorf("%s has %d bytes and the properties %v: %v", name, m.Size, m.Props, err)
+			}
 		}
 	})
 }
