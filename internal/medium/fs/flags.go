@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -103,7 +104,7 @@ func (m *move) permitted() error {
 			return err
 		}
 	}
-	return m.protectVersions()
+	return cmp.Or(m.protectVersions(), m.forbidUnretained())
 }
 
 // Flags returns an inode's flags.
