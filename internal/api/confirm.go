@@ -86,12 +86,7 @@ func VersionItem(medium string, number uint64, at time.Time) string {
 }
 
 // Counted returns a number with the singular or the plural of a noun.
-func Counted(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
-}
+func Counted(n int, one, many string) string { return fmt.Sprint(n, " ", atoll.Plural(n, one, many)) }
 
 // confirmation is how the calls under a context are confirmed: always, or if ask returns nil.
 type confirmation struct {

@@ -302,7 +302,7 @@ func (t *tree) redundancy(media *MediaCount) {
 	p := catalog.Problem{Code: "replicas-missing", Severity: degraded, Text: textShort, Fix: fixShort(t.st)}
 	switch {
 	case media != nil && media.Short > 0:
-		p.Text = fmt.Sprintf("%d of %d %s fewer replicas than wanted", media.Short, media.Total, plural(media.Total, "medium", "media")+plural(media.Short, " has", " have"))
+		p.Text = fmt.Sprintf("%d of %d %s fewer replicas than wanted", media.Short, media.Total, atoll.Plural(media.Total, "medium", "media")+atoll.Plural(media.Short, " has", " have"))
 		if media.Guessed > 0 {
 			p.Text = "up to " + p.Text
 		}

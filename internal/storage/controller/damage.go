@@ -24,7 +24,7 @@ func (h *judge) damage() {
 			continue
 		}
 		p := h.add(degraded, "node-incomplete", "it is repaired automatically from the other replicas",
-			"%s has %d missing or damaged %s", nodeNames(h.st, id), d.Replicas, plural(d.Replicas, "replica", "replicas"))
+			"%s has %d missing or damaged %s", nodeNames(h.st, id), d.Replicas, atoll.Plural(d.Replicas, "replica", "replicas"))
 		p.Object = "node " + id.String()
 		if d.Err != "" {
 			p.Text += fmt.Sprintf(", and a repair has failed: %s", d.Err)

@@ -39,7 +39,7 @@ func (h *judge) defects() {
 			if code == catalog.DefectUnclaimed {
 				fix = "adopt or discard the others, and status names these"
 			}
-			h.add(last.Severity, string(code), fix, "%d more %s %s", more, plural(more, "medium", "media"), Affliction(string(code), more))
+			h.add(last.Severity, string(code), fix, "%d more %s %s", more, atoll.Plural(more, "medium", "media"), Affliction(string(code), more))
 		}
 		keys = keys[n:]
 	}
@@ -122,7 +122,7 @@ func defectProblem(st *catalog.State, key catalog.DefectKey, d catalog.Defect) c
 
 // Affliction says what a problem's code means for n media, as the predicate of a sentence that does not name them.
 func Affliction(code string, n int) string {
-	has := plural(n, "has ", "have ")
+	has := atoll.Plural(n, "has ", "have ")
 	switch code {
 	case string(catalog.DefectDamaged):
 		return has + "damage that no replica could repair"

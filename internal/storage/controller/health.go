@@ -180,7 +180,7 @@ func (h *judge) nodes() {
 	}
 	if len(tight) > 0 {
 		h.add(note, "space-low", fixSpace, "%s more than %.0f %% full: writes of new data will soon fail",
-			nodeNames(h.st, tight...)+plural(len(tight), " is", " are"), 100*tightUse)
+			nodeNames(h.st, tight...)+atoll.Plural(len(tight), " is", " are"), 100*tightUse)
 	}
 	h.group(down, nodeDown)
 	h.group(silent, nodeSilent)
@@ -207,7 +207,7 @@ func (h *judge) writers(active, writable int, fix string) {
 		h.add(critical, "no-writes", fix, "no storage node accepts writes")
 		return
 	}
-	take := fmt.Sprintf("%d %s", writable, plural(writable, "node accepts writes", "nodes accept writes"))
+	take := fmt.Sprintf("%d %s", writable, atoll.Plural(writable, "node accepts writes", "nodes accept writes"))
 	for _, c := range sortedCodes(h.st) {
 		if n := c.Data + c.Parity; writable < n {
 			h.add(degraded, "too-few-for-code", fix, "%s, some media need %d for their shards: their new data is not erasure-coded until then", take, n)
@@ -305,13 +305,6 @@ func readableMembers(st *catalog.State, set catalog.Copyset) (n int) {
 func needs(st *catalog.State, set catalog.Copyset) int {
 	most := max(1, st.DataShards(len(set.Nodes)))
 	return min(cmp.Or(set.Data, most), most)
-}
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return one
-	}
-	return many
 }
 
 func sortedNodes(st *catalog.State) []atoll.NodeID { return slices.Sorted(maps.Keys(st.Nodes)) }

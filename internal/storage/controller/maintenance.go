@@ -116,7 +116,7 @@ func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID, minReplic
 	}
 	incomplete := countDefects(rest, catalog.DefectIncomplete)
 	if incomplete > 0 { // The host may have the only replica of some segment.
-		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d %s replicas that repair has yet to make", incomplete, plural(incomplete, "medium lacks", "media lack")))
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d %s replicas that repair has yet to make", incomplete, atoll.Plural(incomplete, "medium lacks", "media lack")))
 	}
 	for _, id := range sortedNodes(rest) {
 		if n := rest.Nodes[id]; damageOf(n) != nil && readable(n) && !n.Report.ReadOnly {

@@ -61,7 +61,7 @@ func (f nodeFault) object() string {
 func nodeProblem(st *catalog.State, f nodeFault, ids ...atoll.NodeID) catalog.Problem {
 	f = f.refined(st.Nodes[ids[0]])
 	return catalog.Problem{
-		Code: f.code, Object: f.object(), Severity: degraded, Text: nodeNames(st, ids...) + " " + plural(len(ids), f.one, f.many), Fix: strings.ReplaceAll(f.fix, "NODE", ids[0].String()),
+		Code: f.code, Object: f.object(), Severity: degraded, Text: nodeNames(st, ids...) + " " + atoll.Plural(len(ids), f.one, f.many), Fix: strings.ReplaceAll(f.fix, "NODE", ids[0].String()),
 	}
 }
 
@@ -71,7 +71,7 @@ func nodeNames(st *catalog.State, ids ...atoll.NodeID) string {
 	for i, id := range ids {
 		names[i] = fmt.Sprintf("%v (%s)", id, diskOf(st.Nodes[id]))
 	}
-	return plural(len(ids), "node ", "nodes ") + listNames(names)
+	return atoll.Plural(len(ids), "node ", "nodes ") + listNames(names)
 }
 
 // diskOf says where a node is. Servers of older releases record only the host.

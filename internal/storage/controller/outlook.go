@@ -24,7 +24,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 	}
 	switch {
 	case damaged > 0:
-		return fmt.Sprintf("%d %s damage that no replica could repair", damaged, plural(damaged, "medium has", "media have"))
+		return fmt.Sprintf("%d %s damage that no replica could repair", damaged, atoll.Plural(damaged, "medium has", "media have"))
 	case removed:
 		return "data that was only on removed nodes is lost"
 	case has("restoring"):
@@ -50,7 +50,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 	if has(nodeDown.code, nodeSilent.code, nodeReadOnly.code) {
 		more = " more"
 	}
-	return fmt.Sprintf("nothing is lost, nor would be if any %s%s %s failed", plural(spare, "one", fmt.Sprint(spare)), more, plural(spare, "node", "nodes"))
+	return fmt.Sprintf("nothing is lost, nor would be if any %s%s %s failed", atoll.Plural(spare, "one", fmt.Sprint(spare)), more, atoll.Plural(spare, "node", "nodes"))
 }
 
 // soundMembers counts the members of a set that can be read, lack nothing, and whose disks have not failed.
@@ -93,7 +93,7 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	var limits []string
 	switch {
 	case media != nil && media.Critical > 0:
-		text := fmt.Sprintf("%d of %d %s cannot be used in full", media.Critical, media.Total, plural(media.Total, "medium", "media"))
+		text := fmt.Sprintf("%d of %d %s cannot be used in full", media.Critical, media.Total, atoll.Plural(media.Total, "medium", "media"))
 		if media.Guessed > 0 || slices.ContainsFunc(problems, countsMediaDown) {
 			text = "at least " + text
 		}

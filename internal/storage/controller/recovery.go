@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -25,7 +26,7 @@ func RecoveryProblems(st *catalog.State) []catalog.Problem {
 	if missed := st.MissedNodes(); len(missed) > 0 {
 		h.add(degraded, "restore-missed-nodes",
 			`stop the clients; if nothing was written since the restore, stop all servers and repeat it; "atoll cluster resume" accepts the media as they are`,
-			"media may have older contents: the restored metadata was reconciled without %s %v, which it did not know", plural(len(missed), "node", "nodes"), missed)
+			"media may have older contents: the restored metadata was reconciled without %s %v, which it did not know", atoll.Plural(len(missed), "node", "nodes"), missed)
 	}
 	h.add(note, "deletion-paused", `check the rules, schedules and lifecycle rules with "atoll cluster resume --dry-run"; then run "atoll cluster resume"`,
 		"retention, schedules and expiry delete nothing, because the metadata went back to %s", r.Taken.UTC().Format(time.DateTime+" MST"))
