@@ -23,7 +23,7 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	for i := range int64(4) {
 		doomed.pattern("disk", 1, i<<24, 1<<24)
 	}
-	first.atoll("backup", "disk")
+	first.atoll("snapshot", "disk")
 	doomed.pattern("disk", 2, 0, 1<<24)
 	first.atoll("fs", "create", "photos")
 	for how, s := range map[string]*server{"--client": first, "--client=false": asked} {

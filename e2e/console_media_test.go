@@ -156,7 +156,7 @@ func consoleAdministration(b *browser) {
 		b.t.Fatal(err)
 	}
 	b.s.atoll("volume", "import", image, name)
-	b.s.atoll("backup", name+"@imported")
+	b.s.atoll("snapshot", name+"@imported")
 	b.load("#medium/vm%2Flimited")
 	b.see("1 MiB hold data")
 	b.fill("Compare with", "imported")

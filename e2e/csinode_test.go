@@ -188,7 +188,7 @@ func (n twoNodes) interruptedFormatLosesNoData(t *testing.T) {
 	}
 
 	again := interrupted("again", 64<<10)
-	n.server.atoll("backup", again.name, "--name", "before-format-"+time.Now().UTC().Format(time.DateOnly))
+	n.server.atoll("snapshot", again.name, "--name", "before-format-"+time.Now().UTC().Format(time.DateOnly))
 	must(t, put(again.use()+"/f", "formatted"))
 }
 

@@ -20,7 +20,7 @@ func TestDatabase(t *testing.T) {
 	}
 	redis("MSET same 1 written 2", "OK")
 	redis("SADD removed x", "1")
-	s.atoll("backup", "db0", "--name", "monday")
+	s.atoll("snapshot", "db0", "--name", "monday")
 	redis("INCR written", "3")
 	redis("DEL removed", "1")
 	redis(`HSET "a\nb" f v`, "1")
@@ -29,12 +29,12 @@ func TestDatabase(t *testing.T) {
 	redis("GET written", "3")
 
 	const changes = "+ hash   \"a\\nb\"\n- set    removed\nM string written\n"
-	if got := s.atoll("db", "diff", "db0@monday"); got != changes {
+	if got := s.atoll("db", "changes", "db0@monday"); got != changes {
 		t.Errorf("the changes are\n%swant\n%s", got, changes)
 	}
 	s.atoll("restore", "db0@monday")
 	redis("GET written", "2")
-	if got := s.atoll("db", "diff", "db0@monday", "-o", "json"); got != "[]\n" {
+	if got := s.atoll("db", "changes", "db0@monday", "-o", "json"); got != "[]\n" {
 		t.Errorf("changes after a restore: %s", got)
 	}
 }

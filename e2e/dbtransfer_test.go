@@ -102,7 +102,7 @@ func TestDatabaseTransfers(t *testing.T) {
 		t.Error(out)
 	}
 	near.Want("42", "FCALL", "answer", "0")
-	other.atoll("backup", "db0")
+	other.atoll("snapshot", "db0")
 	same([]byte(other.atoll("db", "export", "db0", "-")))
 	path := filepath.Join(other.dir, "fetched.rdb")
 	run(t, "redis-cli", "-h", "127.0.0.1", "-p", other.redisPort, "--rdb", path)
@@ -179,7 +179,7 @@ func TestDatabaseImportIsAllOrNothing(t *testing.T) {
 
 	cmd := begin()
 	s.client().Want("-TRYAGAIN", "DBSIZE")
-	failsWith(t, s.try("backup", "db0"), "import in progress")
+	failsWith(t, s.try("snapshot", "db0"), "import in progress")
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil || cmd.Wait() == nil {
 		t.Errorf("an interrupted import has succeeded: %v", err)
 	}

@@ -296,7 +296,7 @@ func TestDeviceIsFenced(t *testing.T) {
 	need(t, "losetup")
 	s := startServer(t, "--nbd", "none")
 	s.create("disk", "8M")
-	s.atoll("volume", "backup", "disk@a")
+	s.atoll("volume", "snapshot", "disk@a")
 	file, block := filepath.Join(s.dir, "image"), bytes.Repeat([]byte{1}, blockSize)
 	if err := os.WriteFile(file, block, 0o600); err != nil {
 		t.Fatal(err)
@@ -361,7 +361,7 @@ func TestDeviceMappedByRBD(t *testing.T) {
 	needRoot(t)
 	s := startServer(t, "--nbd", "none")
 	s.create("disk", "8M")
-	s.atoll("volume", "backup", "disk@a")
+	s.atoll("volume", "snapshot", "disk@a")
 	path := filepath.Join(s.dir, "rbd")
 	if err := os.Symlink(atollPath, path); err != nil {
 		t.Fatal(err)

@@ -121,7 +121,7 @@ func (m *mounted) checkCopies() {
 	if err := m.sync(1, 1); err != nil { // The synced write reaches only the journal.
 		m.s.t.Fatal(err)
 	}
-	m.s.atoll("volume", "backup", "disk@live")
+	m.s.atoll("volume", "snapshot", "disk@live")
 	m.s.atoll("volume", "clone", "disk@live", "clone")
 	m.holds("disk@live", 1)
 	m.holds("clone", 1)
@@ -139,13 +139,13 @@ func (m *mounted) checkFreeze(server *server) {
 	}
 	t.Cleanup(func() { _ = exec.Command("fsfreeze", "-u", m.dir).Run() })
 	write(2)
-	m.s.atoll("volume", "backup", "disk@frozen", "--freeze")
+	m.s.atoll("volume", "snapshot", "disk@frozen", "--freeze")
 	m.holds("disk@frozen", 2)
-	if r := m.s.try("volume", "backup", "disk@frozen", "--freeze"); r.code != 4 {
+	if r := m.s.try("volume", "snapshot", "disk@frozen", "--freeze"); r.code != 4 {
 		t.Errorf("a second version of that name: %+v", r)
 	}
 	write(3)
-	if r := m.s.try("volume", "backup", "clone", "--freeze"); r.code != 3 {
+	if r := m.s.try("volume", "snapshot", "clone", "--freeze"); r.code != 3 {
 		t.Errorf("freeze a volume that is not mounted: %+v", r)
 	}
 
@@ -156,7 +156,7 @@ func (m *mounted) checkFreeze(server *server) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	backup := exec.Command(atollPath, "volume", "backup", "disk", "--freeze", "--timeout", "1h", "--server", "unix:"+socket)
+	backup := exec.Command(atollPath, "volume", "snapshot", "disk", "--freeze", "--timeout", "1h", "--server", "unix:"+socket)
 	backup.Env = m.s.env
 	if err := backup.Start(); err != nil {
 		t.Fatal(err)
@@ -167,7 +167,7 @@ func (m *mounted) checkFreeze(server *server) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if r := m.s.try("volume", "backup", "disk", "--freeze"); r.code != 6 {
+	if r := m.s.try("volume", "snapshot", "disk", "--freeze"); r.code != 6 {
 		t.Errorf("freeze a frozen file system: %+v", r)
 	}
 	_ = backup.Process.Kill()

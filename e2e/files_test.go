@@ -42,13 +42,13 @@ func TestFilesWithoutMount(t *testing.T) {
 	want(s.atoll("fs", "du", "photos:/"), "14 MiB")
 	want(s.atoll("fs", "stats", "photos", "-n", "1", "--every", "100ms"), "lookup")
 	want(metrics(t, s, "atoll_files_ops_total"), `{name="photos",op="write"}`)
-	s.atoll("backup", "photos", "--name", "monday")
+	s.atoll("snapshot", "photos", "--name", "monday")
 	s.atoll("fs", "rm", "-r", "photos:/pics/2024")
 	if r := command(t, s.env, "piped", atollPath, "cp", "-", "photos:/pics/2023/a.jpg", "--server", s.socket()); r.code != 0 {
 		t.Fatal(r.err)
 	}
-	want(s.atoll("fs", "diff", "photos@monday"), "- pics/2024/b.jpg\n")
-	want(s.atoll("fs", "diff", "photos@monday:/pics/2023"), "M pics/2023/a.jpg\n")
+	want(s.atoll("fs", "changes", "photos@monday"), "- pics/2024/b.jpg\n")
+	want(s.atoll("fs", "changes", "photos@monday:/pics/2023"), "M pics/2023/a.jpg\n")
 	s.atoll("fs", "restore", "photos@monday:/pics/2024")
 	want(s.atoll("cp", "photos:/pics/2023/a.jpg", "-"), "piped")
 	want(s.atoll("fs", "cat", "photos@monday:/pics/2023/a.jpg"), "first")

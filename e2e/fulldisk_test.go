@@ -94,7 +94,7 @@ func TestDiskFilledByAnother(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.atoll("backup", "versioned", "--name", "old")
+	s.atoll("snapshot", "versioned", "--name", "old")
 	trim("versioned")
 	s.stop() // A clean stop leaves no long log in the database.
 	s.start()
@@ -125,7 +125,7 @@ func TestDiskFilledByAnother(t *testing.T) {
 		{"DEL", func() { redis(strconv.Itoa(len(keys)/2), append([]string{"DEL"}, keys[:len(keys)/2]...)...) }},
 		{"FLUSHDB", func() { redis("OK", "FLUSHDB") }},
 		{"TRIM", func() { trim("trimmed") }},
-		{"delete a version", func() { s.atoll("snap", "rm", "versioned@old") }},
+		{"delete a version", func() { s.atoll("rm", "versioned@old") }},
 		{"delete a medium", func() { s.atoll("rm", "removed", "--now", "--yes") }},
 	} {
 		before := int64(0)

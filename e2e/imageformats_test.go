@@ -133,7 +133,7 @@ func (s imageShell) testExport(t *testing.T) {
 }
 
 func (s imageShell) testHistory(t *testing.T) {
-	s.succeeds(t, "atoll backup disk@mon; atoll volume export disk h.rbd.gz --export-format 2; atoll volume export-diff disk@mon h.diff.gz; gzip -t h.*.gz", "")
+	s.succeeds(t, "atoll snapshot disk@mon; atoll volume export disk h.rbd.gz --export-format 2; atoll volume export-diff disk@mon h.diff.gz; gzip -t h.*.gz", "")
 	// Only the last byte of the compressor's trailer is missing: the stream in it is whole.
 	s.fails(t, "head -c -1 h.rbd.gz | atoll volume import - copy", "truncated gzip")
 	s.succeeds(t, "atoll volume import h.rbd.gz copy; atoll volume export copy@mon - | cmp - d.img", "1 version")

@@ -82,7 +82,7 @@ func TestMirrorClientsFollowTheRole(t *testing.T) {
 	east.create("disk", "32M")
 	east.atoll("fs", "create", "files")
 	state := east.change(siteState{disk: make([]byte, siteDiskBytes)}, "first", 0, 4096)
-	east.atoll("backup", "files")
+	east.atoll("snapshot", "files")
 	west.addRemote(east.server)
 	east.addRemote(west.server)
 	west.atoll("mirror", "create", "shop", "east", "disk", "files", "db0", "--interval", "1h")

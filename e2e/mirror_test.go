@@ -185,7 +185,7 @@ func (s *site) isReadOnly() {
 	s.atoll("volume", "export", "disk", export)
 	s.atoll("db", "export", "db0", dump)
 	for _, args := range [][]string{
-		{"backup", "disk"}, {"backup", "files", "db0"}, {"volume", "resize", "disk", "1G"}, {"restore", "disk@1"}, {"restore", "files@1"},
+		{"snapshot", "disk"}, {"snapshot", "files", "db0"}, {"volume", "resize", "disk", "1G"}, {"restore", "disk@1"}, {"restore", "files@1"},
 		{"volume", "import", export, "disk", "--overwrite"}, {"db", "import", dump, "db0", "--overwrite"},
 	} {
 		s.refuses("is a mirror", args...)
@@ -307,7 +307,7 @@ func TestMirror(t *testing.T) {
 	state = east.change(state, "last in the east", 0, 64<<10)
 	east.atoll("mirror", "demote", "shop")
 	east.holds(state, "")
-	east.refuses("atoll mirror promote shop", "backup", "db0")
+	east.refuses("atoll mirror promote shop", "snapshot", "db0")
 	west.atoll("mirror", "promote", "shop")
 	west.holds(state, "")
 	west.writable()

@@ -49,7 +49,7 @@ func TestMkfsKeepsData(t *testing.T) {
 	write("table", "64M", table, 0)
 	refused("table", "partition table", table, 0)
 
-	s.atoll("volume", "backup", prefix+"table")
+	s.atoll("volume", "snapshot", prefix+"table")
 	s.atoll("volume", "clone", prefix+"table@last", prefix+"clone")
 	refused("clone", "partition table", table, 0)
 

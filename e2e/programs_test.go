@@ -203,7 +203,7 @@ func TestClientMount(t *testing.T) {
 	}
 
 	s.atoll("mount", "--client", "--remount", "--flags", "noexec", "photos", dir)
-	s.atoll("backup", "photos@one")
+	s.atoll("snapshot", "photos@one")
 	s.kill()
 	s.start()
 	eventually(t, "served again", func() bool { return write("lost") == nil })

@@ -89,12 +89,10 @@ write_ops: 0   write_ops/sec: 0   write_bytes/sec: 0 B/s
 	if n := used.Images[0].UsedBytes; n <= 0 || n > 8<<20 {
 		t.Errorf("8 MiB were written; the image holds %d bytes", n)
 	}
-	s.atoll("volume", "backup", "a", "--name", "one")
-	for from, data := range map[string]int64{"": used.Images[0].UsedBytes, "one": 0} {
-		var d struct{ SizeBytes, DataBytes, ZeroBytes int64 }
-		if s.ask(&d, "volume", "diff", "a", "--from="+from); d.SizeBytes != 64<<20 || d.DataBytes != data || d.ZeroBytes != 0 {
-			t.Errorf("diff from %q: %+v, want %d bytes of data", from, d, data)
-		}
+	s.atoll("volume", "snapshot", "a", "--name", "one")
+	var d struct{ SizeBytes, DataBytes, ZeroBytes int64 }
+	if s.ask(&d, "volume", "changes", "a@one"); d.SizeBytes != 64<<20 || d.DataBytes != 0 || d.ZeroBytes != 0 {
+		t.Errorf("changes since the snapshot: %+v", d)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestMountsOutliveCrash(t *testing.T) {
 	s := startServer(t)
 	s.atoll("fs", "create", "own")
 	s.atoll("fs", "create", "far")
-	s.atoll("backup", "own@one")
+	s.atoll("snapshot", "own@one")
 	dir, version := mountAt(s, "own", "m", "--exclusive"), mountAt(s, "own@one", "version")
 	device := run(t, "stat", "-c", "%d", version)
 	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "far", "c", "--client"), "client")}

@@ -191,7 +191,7 @@ func (s *stored) fill() {
 func (s *stored) fillVolumes() {
 	s.create("disk", fmt.Sprint(8*s.unit>>10, "K"))
 	s.writeVolume("disk", 0, s.generate(1, 3*s.unit))
-	s.atoll("backup", "disk", "--name", "one")
+	s.atoll("snapshot", "disk", "--name", "one")
 	s.atoll("clone", "disk@one", "disk-clone")
 	s.Volumes["disk@one"], s.images["disk-clone"] = s.Volumes["disk"], s.images["disk"]
 	s.writeVolume("disk-clone", s.unit, s.generate(2, s.unit))
@@ -213,7 +213,7 @@ func (s *stored) fillFiles() {
 	s.atoll("fs", "create", "files")
 	s.writeFile("files:/large", s.generate(5, 5*s.unit+17))
 	s.writeFile("files:/small", []byte("first"))
-	s.atoll("backup", "files", "--name", "one")
+	s.atoll("snapshot", "files", "--name", "one")
 	s.atoll("clone", "files@one", "files-clone")
 	for _, name := range []string{"files@one", "files-clone"} {
 		s.Files[name+":/large"], s.Files[name+":/small"] = s.Files["files:/large"], s.Files["files:/small"]
@@ -224,7 +224,7 @@ func (s *stored) fillFiles() {
 func (s *stored) fillDatabases() {
 	s.redis("SET text first\nSETRANGE long 200000 end\nRPUSH list a b c\nHSET hash f v\nSADD set m\n" +
 		"ZADD zset 1.5 m\nXADD stream 1-1 f v\nSET expiring v EXAT 9999999999")
-	s.atoll("backup", "db0", "--name", "one")
+	s.atoll("snapshot", "db0", "--name", "one")
 	s.atoll("clone", "db0@one", "db-clone")
 	for _, name := range []string{"db0", "db0@one", "db-clone"} {
 		s.Replies["SELECT "+name+"\nGETRANGE long 200000 -1\nLRANGE list 0 -1\nHGETALL hash\nSMEMBERS set\n"+

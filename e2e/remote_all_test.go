@@ -176,7 +176,7 @@ func restoreAllEntries(old, fresh *server, store string) {
 func restoreAllVersions(old, fresh *server, store string) {
 	t, packs := old.t, map[string]string{}
 	copyAs := func(name string) {
-		old.atoll("volume", "backup", "disk@"+name)
+		old.atoll("volume", "snapshot", "disk@"+name)
 		old.atoll("remote", "copy", "vault", "disk@"+name)
 		copies := old.copies("vault", "disk")
 		id := strings.Split(copies[len(copies)-1].ID, "-")

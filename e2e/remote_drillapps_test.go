@@ -37,7 +37,7 @@ func startDrillApps(s *server, endpoint string, store objstore.Config, keyFile s
 	s.atoll("rm", "app", "--now", "--yes")
 	s.create("app/golden", "4M")
 	s.writeVolume("app/golden", 0, markedData(1, drillTemplateSize))
-	s.atoll("volume", "backup", "app/golden@v1")
+	s.atoll("volume", "snapshot", "app/golden@v1")
 	s.atoll("release", "app/golden@v1")
 	for _, name := range []string{"app/one", "app/two"} {
 		s.atoll("clone", "app/golden@release", name)

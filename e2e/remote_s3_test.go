@@ -107,7 +107,7 @@ func remoteFailedRestore(s *server, proxy *s3test.Proxy) {
 	fail("replaced")
 	s.writeVolume("disk", 0, markedData(3, 1<<20))
 	want := s.volumeSum("disk@2")
-	s.atoll("backup", "disk", "--name", "newer")
+	s.atoll("snapshot", "disk", "--name", "newer")
 	s.atoll("remote", "copy", "vault", "disk@newer")
 	s.mentions("resumed after", "remote", "restore", "vault", "disk", "--as", "resumed")
 	s.atoll("remote", "restore", "vault", "disk@newer", "--as", "replaced")

@@ -139,7 +139,7 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 		s.writeVolume(name, 0, markedData(byte(len(name)), 8192))
 		s.atoll("remote", "copy", "vault", name)
 	}
-	current.atoll("backup", "vm/current", "--name", "older")
+	current.atoll("snapshot", "vm/current", "--name", "older")
 	current.writeVolume("vm/current", 0, markedData(1, 4096))
 	current.atoll("remote", "rule", "set", "nightly", "vault", "vm/current", "--keep", "yearly=1")
 	eventually(t, "the rule has copied the named version and its own", func() bool { return current.copyState("vault", "vm/current").Version == 3 })

@@ -294,7 +294,7 @@ func remoteCanceledRestore(s *server) {
 	task := s.remoteTask("restore", "vault", "large", "--as", "slow", "--detach")
 	eventually(s.t, "two packs are restored", func() bool { return s.task(task.ID).Done >= 16<<20 })
 	canceled := s.remoteTask("restore", "vault", "large", "--as", "canceled", "--detach")
-	s.refuses(6, "incomplete", "backup", "slow")
+	s.refuses(6, "incomplete", "snapshot", "slow")
 	s.refuses(6, "--force", "remote", "rm", "vault")
 	s.atoll("task", "cancel", canceled.ID)
 	s.refuses(3, "canceled", "info", "canceled")

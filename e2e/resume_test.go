@@ -116,7 +116,7 @@ func TestMountsOutliveRestart(t *testing.T) {
 	s.atoll("fs", "create", "files")
 	dir, idle := mountAt(s, "files", "m"), mountAt(s, "files", "idle")
 	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "files", "c", "--client"), "client")}
-	s.atoll("backup", "files@one")
+	s.atoll("snapshot", "files@one")
 	version := mountAt(s, "files@one", "version")
 	device := run(t, "stat", "-c", "%d", version)
 	for round := range rounds(1, 20) {

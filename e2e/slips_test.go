@@ -47,7 +47,7 @@ func TestSlipsAreCaught(t *testing.T) {
 
 	t.Log("a protected version keeps its medium, but not a failed import")
 	s.create("gold", "1M")
-	s.atoll("backup", "gold@v1", "--protect")
+	s.atoll("snapshot", "gold@v1", "--protect")
 	s.writeVolume("gold", 0, markedData(1, 64<<10))
 	image := s.atoll("rbd", "export", "--export-format", "2", "gold", "-")
 	if r := command(t, s.env, image[:len(image)-blockSize], s.program, "rbd", "import", "--export-format", "2", "-", "half", "--server", s.socket()); r.code == 0 {

@@ -78,7 +78,7 @@ func TestPlainUserMounts(t *testing.T) {
 		}
 	}
 	expect("atoll mount photos m"+login+"; echo 2 >>m/a; mkdir m/d; cp -p a m/d; stat -c %u m m/a m/d/a | uniq; sync m", fmt.Sprint(nobody))
-	s.atoll("backup", "photos", "--name", "one")
+	s.atoll("snapshot", "photos", "--name", "one")
 	expect("cat m/.versions/one/a; atoll mount"+login+" | grep -F "+home+"/", "1 2 photos on "+home+"/m (mounted by another process)")
 	expect("exec 3<m/a; ! atoll umount m 2>/dev/null", "")
 
@@ -131,7 +131,7 @@ func TestPlainUsersServerCoversItsMounts(t *testing.T) {
 trap 'kill $!; wait' EXIT
 exec 3>&1 >>log 2>&1
 until atoll fs create photos; do sleep 0.1; done
-atoll backup photos --name empty; atoll mkdir photos:/d
+atoll snapshot photos --name empty; atoll mkdir photos:/d
 mkdir m; atoll mount photos:/d m
 atoll restore photos@empty --yes
 until atoll mount | grep "of the file system"; do sleep 0.1; done

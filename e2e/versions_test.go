@@ -111,11 +111,11 @@ func TestVersions(t *testing.T) {
 	s := startServer(t)
 	s.create("disk1", "64M")
 	s.pattern("disk1", 1, 0, 1<<20)
-	if out := s.atoll("volume", "backup", "disk1@monday", "-m", "first"); !strings.HasPrefix(out, "disk1@monday  version ") {
-		t.Errorf("backup says %q", out)
+	if out := s.atoll("volume", "snapshot", "disk1@monday", "-m", "first"); !strings.HasPrefix(out, "disk1@monday  version ") {
+		t.Errorf("snapshot says %q", out)
 	}
 	s.pattern("disk1", 2, 512<<10, 1<<20)
-	s.atoll("snap", "create", "disk1@tuesday")
+	s.atoll("snapshot", "disk1@tuesday")
 	s.pattern("disk1", 3, 1<<20, 1<<20)
 	v := s.versions("disk1")
 	if len(v) != 2 || v[0].Name != "monday" || v[0].Memo != "first" || v[0].UsedBytes != 1<<20 || !v[1].Last || v[1].SizeBytes != 64<<20 {
@@ -128,7 +128,7 @@ func TestVersions(t *testing.T) {
 	s.reads("disk1@monday", 0, 1<<20, 1<<20)
 	s.reads("disk1@last", 2, 512<<10, 1<<20)
 	// The diff is exact.
-	if out := s.atoll("volume", "diff", "disk1@tuesday", "--from-snap", "monday", "-o", "jsonl"); out != "{\"length\":1048576,\"offset\":524288,\"zero\":false}\n" {
+	if out := s.atoll("volume", "changes", "disk1@monday", "--to", "tuesday", "-o", "jsonl"); out != "{\"length\":1048576,\"offset\":524288,\"zero\":false}\n" {
 		t.Errorf("diff: %s", out)
 	}
 	// Back, and back again.
@@ -141,20 +141,20 @@ func TestVersions(t *testing.T) {
 	s.atoll(undo[1:]...)
 	s.reads("disk1", 3, 1<<20, 1<<20)
 	s.reads("disk1", 2, 512<<10, 512<<10)
-	s.atoll("snap", "rollback", "disk1@tuesday")
+	s.atoll("restore", "disk1@tuesday", "--discard")
 	s.same("after the rollback", "disk1", "disk1@tuesday")
 
 	s.atoll("volume", "release", "disk1@monday")
 	s.same("released", "disk1@release", "disk1@monday")
-	s.atoll("snap", "protect", "disk1@monday")
-	if r := s.try("snap", "rm", "disk1@monday"); r.code != 6 {
+	s.atoll("protect", "disk1@monday")
+	if r := s.try("rm", "disk1@monday"); r.code != 6 {
 		t.Errorf("a protected version was deleted: %+v", r)
 	}
-	s.atoll("snap", "unprotect", "disk1@monday")
-	if r := s.try("volume", "backup", "disk1@monday"); r.code != 4 {
+	s.atoll("unprotect", "disk1@monday")
+	if r := s.try("volume", "snapshot", "disk1@monday"); r.code != 4 {
 		t.Errorf("two versions of one name: %+v", r)
 	}
-	s.atoll("snap", "rename", "disk1@tuesday", "wednesday")
+	s.atoll("mv", "disk1@tuesday", "wednesday")
 	if r := s.try("volume", "export", "disk1@wendesday", "-"); r.code != 3 || !strings.Contains(r.err, `did you mean "disk1@wednesday"?`) {
 		t.Errorf("a version that is not there: %+v", r)
 	}
@@ -171,13 +171,13 @@ func (s *server) clones() {
 	s.pattern("c1", 9, 2<<20, 64<<10)
 	s.atoll("volume", "clone", "c1", "c2")
 	s.pattern("c2", 10, 0, 4096)
-	s.atoll("volume", "backup", "c2@leaf")
+	s.atoll("volume", "snapshot", "c2@leaf")
 	s.atoll("volume", "clone", "c2@leaf", "sub/c3")
 	if out := s.atoll("volume", "children", "disk1", "--descendants"); !strings.Contains(out, "c1 ") || !strings.Contains(out, "sub/c3") {
 		t.Errorf("children:\n%s", out)
 	}
 	before := s.contents("sub/c3")
-	s.atoll("snap", "rm", "disk1@monday", "c2@leaf")
+	s.atoll("rm", "disk1@monday", "c2@leaf")
 	s.atoll("volume", "rm", "c1", "--now", "--yes")
 	s.atoll("volume", "rm", "c2", "--now", "--yes")
 	if s.contents("sub/c3") != before {
@@ -211,19 +211,19 @@ func (s *server) trash() {
 		t.Errorf("info of a volume in the trash: %+v", r)
 	}
 	s.create("disk1", "4M") // the name is free
-	if r := s.try("volume", "trash", "restore", "disk1"); r.code != 4 {
+	if r := s.try("trash", "restore", "disk1"); r.code != 4 {
 		t.Errorf("restore onto a name that is taken: %+v", r)
 	}
-	s.atoll("volume", "trash", "restore", "disk1", "--image", "disk1-back")
+	s.atoll("trash", "restore", "disk1", "--as", "disk1-back")
 	if s.contents("disk1-back") != before || len(s.versions("disk1-back")) != versions {
 		t.Error("what came back from the trash differs")
 	}
 	s.atoll("volume", "rm", "disk1")
-	if out := s.atoll("volume", "trash", "ls"); !strings.Contains(out, "4 MiB") || !strings.Contains(out, "disk1\n") {
+	if out := s.atoll("trash", "ls"); !strings.Contains(out, "4 MiB") || !strings.Contains(out, "disk1\n") {
 		t.Errorf("trash:\n%s", out)
 	}
-	s.atoll("volume", "trash", "rm", "disk1", "--yes")
-	if r := s.try("volume", "trash", "restore", "disk1"); r.code != 3 {
+	s.atoll("trash", "rm", "disk1", "--yes")
+	if r := s.try("trash", "restore", "disk1"); r.code != 3 {
 		t.Errorf("restore of what was removed for good: %+v", r)
 	}
 }
@@ -245,7 +245,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	var cuts []cut
 	for i := range 12 {
 		from := answered.Load()
-		s.atoll("volume", "backup", "disk1", "disk2", "--name", fmt.Sprintf("v%d", i))
+		s.atoll("volume", "snapshot", "disk1", "disk2", "--name", fmt.Sprintf("v%d", i))
 		cuts = append(cuts, cut{from, issued.Load()})
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -393,7 +393,7 @@ func TestDiffChain(t *testing.T) {
 			s.atoll("volume", "resize", "a", "12M", "--shrink")
 		}
 		name := fmt.Sprintf("s%d", i)
-		s.atoll("snap", "create", "a@"+name)
+		s.atoll("snapshot", "a@"+name)
 		args := []string{"volume", "export-diff", "a@" + name, file}
 		if from != "" {
 			args = append(args, "--from-snap", from)
@@ -421,7 +421,7 @@ func TestDiffChain(t *testing.T) {
 	if r := s.try("volume", "import-diff", file, "b"); r.code == 0 || !strings.Contains(r.err, "roll") {
 		t.Errorf("a diff was applied to another state: %+v", r)
 	}
-	s.atoll("snap", "rollback", "b@"+from)
+	s.atoll("restore", "b@"+from, "--discard")
 	s.atoll("volume", "import-diff", file, "b")
 	s.same("the head", "a", "b")
 	// All at once: format 2.
@@ -531,7 +531,7 @@ func TestVersionsElsewhere(t *testing.T) {
 		}
 	}
 	write(1, 0)
-	g2.atoll("volume", "backup", "disk1@one")
+	g2.atoll("volume", "snapshot", "disk1@one")
 	write(2, 1<<20)
 	g2.same("read by another gateway", "disk1@one", "disk1@1")
 	if g1.contents("disk1@one") != g2.contents("disk1@one") {
@@ -540,7 +540,7 @@ func TestVersionsElsewhere(t *testing.T) {
 	if g1.contents("disk1") != g2.contents("disk1") || g2.contents("disk1") == g2.contents("disk1@one") {
 		t.Error("the head through another gateway")
 	}
-	if out := g2.atoll("volume", "diff", "disk1", "--from-snap", "one", "-o", "jsonl"); !strings.Contains(out, `"offset":1048576`) {
+	if out := g2.atoll("volume", "changes", "disk1@one", "-o", "jsonl"); !strings.Contains(out, `"offset":1048576`) {
 		t.Errorf("diff through another gateway: %s", out)
 	}
 	file := filepath.Join(g2.dir, "diff")
@@ -603,7 +603,7 @@ func TestTree(t *testing.T) {
 	if v := s.volume("web"); v.SizeBytes != 4<<20 {
 		t.Errorf("after mv --replace: %+v", v)
 	}
-	s.atoll("volume", "trash", "restore", "web", "--image", "web-old")
+	s.atoll("trash", "restore", "web", "--image", "web-old")
 	if v := s.volume("web-old"); v.SizeBytes != 8<<20 {
 		t.Errorf("what was replaced is not in the trash: %+v", v)
 	}
@@ -615,7 +615,7 @@ func TestTree(t *testing.T) {
 	}
 	// Names with characters that addresses do not like.
 	s.pattern("web", 3, 0, 4096)
-	s.atoll("volume", "backup", "web@a b?%41#")
+	s.atoll("volume", "snapshot", "web@a b?%41#")
 	s.same("a strange name", "web", "web@a b?%41#")
 }
 
@@ -627,13 +627,13 @@ func TestVersionsCrash(t *testing.T) {
 	s.create("a", "16M")
 	s.create("b", "16M")
 	s.pattern("a", 1, 0, 8<<20)
-	s.atoll("volume", "backup", "a@one")
+	s.atoll("volume", "snapshot", "a@one")
 	s.pattern("a", 2, 1<<20, 8<<20)
 	file := filepath.Join(s.dir, "diff")
 	s.atoll("volume", "export-diff", "a", file)
 	s.pattern("b", 9, 0, 4096)
 	s.atoll("volume", "export-diff", "b", file+".b")
-	s.atoll("volume", "backup", "b@base")
+	s.atoll("volume", "snapshot", "b@base")
 	one, a, b := s.contents("a@one"), s.contents("a"), s.contents("b")
 
 	// The stream ends amid the data, but not yet: its writer hangs.

@@ -34,7 +34,7 @@ func checkSparsify(s shell, socket string) {
 		s.Fatal(err)
 	}
 	s.run("volume sparsify sparse --concurrency 2")
-	s.prints(`"dataBytes": 49152`, "volume diff sparse -o json")
+	s.prints(`"usedBytes": 49152`, "volume du sparse -o json")
 	if !bytes.HasPrefix([]byte(s.run("volume export sparse -")), image) {
 		s.Error("sparsify has changed the volume's contents")
 	}

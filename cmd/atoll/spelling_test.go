@@ -43,8 +43,8 @@ func TestEveryNounHasLsAndRm(t *testing.T) {
 	}
 }
 
-// No help that a user can find names a hidden command. TestReleasedInterfaces keeps those commands.
-func TestHelpOmitsSupersededSpellings(t *testing.T) {
+// No help that a user can find names a hidden command.
+func TestHelpOmitsHiddenCommands(t *testing.T) {
 	visible := visibleCommands(commandTree(&cli.App{}))
 	var hidden []string
 	for _, c := range visible {
@@ -52,11 +52,6 @@ func TestHelpOmitsSupersededSpellings(t *testing.T) {
 			if sub.Hidden {
 				hidden = append(hidden, sub.CommandPath())
 			}
-		}
-	}
-	for _, path := range []string{"backup", "volume backup", "fs backup", "db backup", "snap", "snapshot create", "dir"} {
-		if !slices.Contains(hidden, "atoll "+path) {
-			t.Errorf("%s is not a hidden command", path)
 		}
 	}
 	mention := regexp.MustCompile(`(` + strings.Join(hidden, "|") + `)[^\w-]`)
@@ -122,19 +117,6 @@ func TestFirstStepsTeachSnapshotsAndS3(t *testing.T) {
 			t.Errorf("the %s lacks S3 or the command snapshot", name)
 		}
 	}
-}
-
-// checkSnapshot uses "snapshot" as the alias of "snap" that it was, and on a medium that is named like a verb.
-func checkSnapshot(s shell) {
-	s.run("volume create ls 64K")
-	s.run("backup ls --name v1")
-	s.run("snapshot --name v2 -- ls")
-	for _, command := range []string{"snapshot", "volume snapshot"} {
-		s.run("%s create ls --snap v3", command)
-		s.prints("v3", "%s list ls", command)
-		s.run("%s rm ls@v3", command)
-	}
-	s.hasVersions("ls", "v1 v2")
 }
 
 func checkBucketRemoval(s shell) {

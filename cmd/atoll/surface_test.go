@@ -75,8 +75,8 @@ func recorded(t *testing.T, name string) []byte {
 	return data
 }
 
-// describeCommands lists commands, aliases and flags, hidden ones included. A command
-// is listed with the flags that it inherits, except for the global ones.
+// describeCommands lists the commands that the manual shows, with their aliases and all their flags.
+// A command is listed with the flags that it inherits, except for the global ones.
 func describeCommands(_ *testing.T, s surface) {
 	root := commandTree(&cli.App{})
 	var visit func(c *cobra.Command, path string)
@@ -97,7 +97,9 @@ func describeCommands(_ *testing.T, s surface) {
 		c.LocalFlags().VisitAll(describe)
 		c.InheritedFlags().VisitAll(describe)
 		for _, sub := range c.Commands() {
-			visit(sub, path+" "+sub.Name())
+			if !sub.Hidden {
+				visit(sub, path+" "+sub.Name())
+			}
 		}
 	}
 	visit(root, root.Name())

@@ -94,7 +94,7 @@ func (s shell) create(k testKind, name string) {
 	s.Helper()
 	s.run("%s create %s %s", k.word, name, k.size)
 	s.write(k, name, "first")
-	s.run("backup %s@v1", name)
+	s.run("snapshot %s@v1", name)
 	s.write(k, name, "second")
 }
 
@@ -148,8 +148,7 @@ func TestVerbs(t *testing.T) {
 		}
 		t.Run("files", func(t *testing.T) { checkFileVerbs(shell{t}) })
 		t.Run("as a user", func(t *testing.T) { checkAsUser(shell{t}) })
-		t.Run("superseded", func(t *testing.T) { checkSuperseded(shell{t}) })
-		t.Run("snapshot", func(t *testing.T) { checkSnapshot(shell{t}) })
+		t.Run("other commands", func(t *testing.T) { checkOtherCommands(shell{t}) })
 		t.Run("bucket rm", func(t *testing.T) { checkBucketRemoval(shell{t}) })
 		t.Run("sparsify", func(t *testing.T) { checkSparsify(shell{t}, srv.Socket()) })
 		return 0
@@ -165,7 +164,7 @@ func checkMeaning(s shell, k testKind, prefix, name string) {
 	s.create(k, name)
 	s.prints(k.changed, "%s", do("changes %s@v1", name))
 	s.run("%s", do("snapshot %s@v2", name))
-	s.exits(client.ExitExists, "%s", do("backup %s@v2", name))
+	s.exits(client.ExitExists, "%s", do("snapshot %s@v2", name))
 	s.prints(k.changed, "%s", do("changes %s@v1 --to v2", name))
 	if out := s.run("%s", do("changes %s", name)); out != "" {
 		s.Errorf("changes since the last version: %s", out)
@@ -230,8 +229,8 @@ func checkRepeating(s shell, k testKind) {
 	name := k.word + "-twice"
 	s.run("%s create %s %s", k.word, name, k.size)
 	s.write(k, name, "first")
-	s.run("backup %s@v1", name)
-	s.run("backup %s@v2", name)
+	s.run("snapshot %s@v1", name)
+	s.run("snapshot %s@v2", name)
 	s.write(k, name, "rejected")
 	for _, c := range []struct {
 		line          string // NAME stands for the medium.
@@ -239,11 +238,10 @@ func checkRepeating(s shell, k testKind) {
 		versions      string // These versions exist after the second run.
 	}{
 		{"restore NAME@last", 0, 0, "v1 v2 - -"},
-		{"snap rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"}, // "last" may mean the saved state.
-		{"protect NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
+		{"protect NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"}, // "last" may mean the saved state.
 		{"rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
 		{k.word + " create NAME " + k.size, client.ExitExists, client.ExitExists, "v1 v2 - -"},
-		{"backup NAME@v3", 0, client.ExitExists, "v1 v2 - - v3"},
+		{"snapshot NAME@v3", 0, client.ExitExists, "v1 v2 - - v3"},
 		{"mv NAME@v3 v4", 0, client.ExitNotFound, "v1 v2 - - v4"},
 		{"protect NAME@v4", 0, 0, "v1 v2 - - v4"},
 		{"unprotect NAME@v4", 0, 0, "v1 v2 - - v4"},
@@ -287,7 +285,7 @@ func checkOtherKinds(s shell, k testKind, srv *server.Server) {
 		own := other.word + "-beside-" + k.word
 		s.run("%s create %s %s", other.word, own, other.size)
 		lines := []string{"rm NAME", "rm NAME --now --yes", "rm OWN NAME", "rm NAME@v1", "rm NAME --versions --yes",
-			"mv OWN NAME --replace", "rename NAME OWN --replace", "restore NAME@v1 --discard"}
+			"mv OWN NAME --replace", "mv NAME OWN --replace", "restore NAME@v1 --discard"}
 		if other.word != "volume" {
 			lines = append(lines, "mv NAME x", "restore NAME@v1", "set NAME --redundancy replicas=1", "schedule NAME none", "quota NAME 1M", "release NAME", "unprotect NAME@v1")
 		}
@@ -324,7 +322,7 @@ func checkEvents(s shell, k testKind) {
 	name := k.word + "-logged"
 	s.run("%s create %s %s", k.word, name, k.size)
 	for _, line := range []string{
-		"backup NAME@v1", "rm NAME -n", "rm NAME --now -n", "rm NAME@v1 -n", "restore NAME@last", "protect NAME@1", "unprotect NAME@v1", "clone NAME@v1 NAME-2",
+		"snapshot NAME@v1", "rm NAME -n", "rm NAME --now -n", "rm NAME@v1 -n", "restore NAME@last", "protect NAME@1", "unprotect NAME@v1", "clone NAME@v1 NAME-2",
 		"rm NAME@v1", "rm NAME-2 --now --yes", "rm NAME", "trash restore NAME", "mv NAME NAME-3", "mv NAME-3 NAME", "trash mv NAME", "trash rm NAME --yes",
 	} {
 		s.run("%s", strings.ReplaceAll(line, "NAME", name))
@@ -380,7 +378,7 @@ func checkFileVerbs(s shell) {
 	s.run("mkdir -P other:/a") // Without such a file system, it is a directory of media.
 	s.prints("a/", "ls other:/")
 	s.prints("7 days", "fs deleted photos --days 7")
-	s.prints("7 days", "fs trash photos")
+	s.prints("7 days", "fs deleted photos")
 }
 
 // checkAsUser verifies that the check of the kind neither drains a password's pipe nor hides what was refused.
@@ -405,20 +403,15 @@ func checkAsUser(s shell) {
 	}
 }
 
-// checkSuperseded runs hidden commands, and those that earlier releases lacked.
-func checkSuperseded(s shell) {
-	s.create(testKinds[0], "old")
-	s.prints("4096  data", "volume diff old@v1") // This lists all data, not the changes since v1.
-	s.run("snap create old@v2")
-	s.run("volume snap rm old@last")
-	s.run("snap rollback old@v1")
-	s.hasVersions("old", "v1")
-	s.run("volume rename old older")
-	s.run("volume rm older")
-	s.run("volume trash restore older --image oldest")
-	s.prints("first", "volume export oldest -")
-	s.run("volume rename photos pictures")
-	s.run("volume restore pictures@v1") // Release 0.1.0 suggests this for undoing a restore of any kind.
+// checkOtherCommands runs what the checks of the common verbs leave out.
+func checkOtherCommands(s shell) {
+	s.create(testKinds[0], "ls") // A medium may be named like a verb.
+	s.prints(`"dataBytes": 4096`, "volume changes ls@v1 -o json")
+	s.run("volume rm ls")
+	s.run("trash restore ls --image back")
+	s.prints("second", "volume export back -")
+	s.run("volume mv photos pictures") // "atoll volume" takes any kind unless something would be lost.
+	s.run("volume restore pictures@v1")
 
 	if code, _, errOut := s.try("data", "volume import - coded --redundancy replicas=2"); code != 0 {
 		s.Fatal(errOut)

@@ -54,7 +54,7 @@ can also be an S3 bucket. One binary is both server and client. Start with
 	root.AddGroup(&cobra.Group{ID: groupKinds, Title: "Kinds of media:"}, &cobra.Group{ID: groupMedia, Title: "Media of any kind:"},
 		&cobra.Group{ID: groupVersions, Title: "Versions and clones:"}, &cobra.Group{ID: "use", Title: "Files, users and other tools:"},
 		&cobra.Group{ID: "run", Title: "Servers and setup:"}, &cobra.Group{ID: "look", Title: "Monitoring and maintenance:"})
-	root.AddCommand(app.volumeCommand(), app.fsCommand(), app.dbCommand(), app.snapCommand(), app.nodeCommand(), app.statusCommand(), app.doctorCommand(),
+	root.AddCommand(app.volumeCommand(), app.fsCommand(), app.dbCommand(), app.nodeCommand(), app.statusCommand(), app.doctorCommand(),
 		app.configCommand(), app.tokenCommand(), app.certificateCommand(), app.userCommand(), app.taskCommand(), client.ExitCodesHelp())
 	root.AddCommand(app.hostCommand(), app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
 	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.moveCommand())

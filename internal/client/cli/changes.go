@@ -16,8 +16,9 @@ import (
 func (a *App) changesCommand() *cobra.Command {
 	var to string
 	cmd := &cobra.Command{
-		Use:   "changes NAME[@VERSION]",
-		Short: "List what changed since a version",
+		Use:        "changes NAME[@VERSION]",
+		Short:      "List what changed since a version",
+		SuggestFor: []string{"diff"},
 		Long: `List what changed in a volume since a version, by default NAME@last.
 
 Files and keys are marked as added (+), removed (-) or modified (M), and files

@@ -72,6 +72,10 @@ func TestUnknown(t *testing.T) {
 	}{
 		{[]string{"volum", "ls"}, `unknown command "volum" for "atoll"; did you mean "volume"?`},
 		{[]string{"volume", "lss"}, `unknown command "lss" for "atoll volume"; did you mean "ls"?`},
+		{[]string{"backup", "disk1"}, `did you mean "snapshot"?`},
+		{[]string{"snap", "ls", "disk1"}, `did you mean "snapshot"?`},
+		{[]string{"db", "diff", "todo@monday"}, `did you mean "changes"?`},
+		{[]string{"volume", "trash", "ls"}, `did you mean "atoll trash"?`},
 		{[]string{"xyzzy"}, `unknown command "xyzzy" for "atoll"`},
 		{[]string{"volume", "meta", "disk1"}, `unknown command "disk1" for "atoll volume meta"; to list: "atoll volume meta ls"`},
 		{[]string{"help", "xyzzy"}, `no help on "xyzzy"`},

@@ -236,7 +236,7 @@ func (a *App) rename(cmd *cobra.Command, from, to string, replace bool) error {
 		if replace {
 			return client.Usagef("--replace applies to media, not to versions")
 		}
-		return a.snapRename().RunE(cmd, []string{"vol/" + from, to}) // from has no optional prefix left to take off
+		return a.renameVersion(cmd, from, to)
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: from, To: to, Replace: replace})

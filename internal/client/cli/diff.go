@@ -21,37 +21,6 @@ import (
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
-func (a *App) volumeDiff() *cobra.Command {
-	var snap snapFlag
-	var from string
-	cmd := &cobra.Command{
-		Use:   "diff NAME[@VERSION]",
-		Short: "List the ranges that differ between two versions",
-		Long: `List the ranges, in 4 KiB blocks, that differ between --from-snap (default: an
-empty volume) and a version or the current state. Ranges marked "zero" read as
-zeros in the later state.`,
-		Example: "  atoll volume diff disk1 --from-snap monday\n  atoll volume diff disk1@tuesday --from-snap monday -o jsonl",
-		Args:    exactArgs(1, "NAME or NAME@VERSION"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := snap.spec(args[0])
-			if err != nil {
-				return err
-			}
-			if s.Version != "" && from == "" {
-				a.Hint("this is all data of %s; \"atoll changes %[1]s\" lists what changed since", s)
-			}
-			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
-				err := a.printDiff(ctx, c, &atollv1.DiffRequest{Name: s.String(), From: from})
-				return a.DidYouMean(ctx, c, s.String(), err)
-			})
-		},
-	}
-	snap.add(cmd)
-	cmd.Flags().StringVar(&from, "from-snap", "", "version to compare with (default: an empty volume)")
-	alsoFrom(cmd)
-	return cmd
-}
-
 // alsoFrom lets --from mean --from-snap.
 func alsoFrom(cmd *cobra.Command) {
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {

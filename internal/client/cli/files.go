@@ -425,38 +425,6 @@ func (a *App) showQuotas(cmd *cobra.Command, specs []fileSpec, user string, firs
 	return nil
 }
 
-func (a *App) fileDiff() *cobra.Command {
-	var to string
-	cmd := &cobra.Command{
-		Use:     "diff NAME@VERSION[:/PATH]",
-		Short:   "List the files that changed since a version",
-		Example: "  atoll fs diff photos@monday\n  atoll fs diff photos@monday:/2024 --to tuesday",
-		Args:    exactArgs(1, "NAME@VERSION, or NAME@VERSION:/PATH"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			arg := args[0]
-			if !strings.Contains(arg, ":") {
-				arg += ":/"
-			}
-			s, err := wantFile(arg)
-			if err != nil {
-				return err
-			}
-			name, version := s.parts()
-			if version == "" {
-				return client.Usagef("%s names no version; want NAME@VERSION", args[0])
-			}
-			if to != "" {
-				name += "@" + to
-			}
-			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
-				return a.printChanges(ctx, files.At(c.Do, name), s.path, version)
-			})
-		},
-	}
-	cmd.Flags().StringVar(&to, "to", "", "the later version (default: the current state)")
-	return cmd
-}
-
 func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string) error {
 	list, marks := a.JSONList(), map[string]string{files.Added: "+", files.Removed: "-", files.Modified: "M", files.Attributes: "A"}
 	for c, err := range t.Diff(ctx, p, version) {

@@ -2,33 +2,14 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/files"
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
-
-// fileTrash is the former name of fileDeleted.
-func (a *App) fileTrash() *cobra.Command {
-	cmd := a.fileDeleted()
-	cmd.Use = "trash NAME"
-	const hint = `removed file systems are in "atoll trash ls"`
-	cmd.Args = exactArgs(1, "a file system's name ("+hint+")")
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		err := run(cmd, args)
-		if errors.Is(err, atoll.ErrNotExist) && !cmd.Flags().Changed("put-back") {
-			return api.WithHint(err, hint)
-		}
-		return err
-	}
-	return superseded(cmd, "atoll fs deleted")
-}
 
 func (a *App) fileDeleted() *cobra.Command {
 	var days int

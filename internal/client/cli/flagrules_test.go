@@ -69,7 +69,7 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		"fs deleted photos:/2024 --days 0":             "a whole file system",
 		"fs deleted photos --days 0":                   reachesServer,
 		"cp --recursive=false a photos:/":              "always copied recursively",
-		"snap purge disk1@monday --yes":                "without a version",
+		"rm --versions disk1@monday --yes":             "without a version",
 		"status -o json --format plain":                "--format plain cannot be combined with --output json",
 		"status -o table --format plain":               reachesServer,
 		"mount --read-only":                            "--read-only needs the command's arguments",

@@ -24,8 +24,8 @@ const (
 	removes                 // The verb removes media or their versions.
 )
 
-// refusesOthers reports whether a kind's verb refuses media of other kinds. The hints and the manual of
-// earlier releases name "atoll volume" commands for all kinds, so those refuse only what loses something.
+// refusesOthers reports whether a kind's verb refuses media of other kinds. The manual promises that
+// "atoll volume" refuses only what loses something.
 func (k kind) refusesOthers(cmd *cobra.Command, args []string, e effect) bool {
 	if k == kindVolume {
 		replaces := e == renames && flagIsSet(cmd, "replace")

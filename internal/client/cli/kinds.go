@@ -45,8 +45,7 @@ func (k kind) listed() string { return cmp.Or(k.word, "all") }
 // fsCommand is "atoll fs".
 func (a *App) fsCommand() *cobra.Command {
 	cmd := a.kindCommand(kindFS, "Create and mount file systems, and work with their files", a.kindCreate(kindFS, nil), a.listingFiles(a.kindList(kindFS)))
-	a.addGroup(cmd, kindFS, "files", "Files:", append(a.mountCommands(), a.fileCat(), a.fileMkdir(), a.fileStats(), a.fileDeleted(),
-		superseded(a.fileDiff(), "atoll changes"), a.fileTrash())...)
+	a.addGroup(cmd, kindFS, "files", "Files:", append(a.mountCommands(), a.fileCat(), a.fileMkdir(), a.fileStats(), a.fileDeleted())...)
 	return cmd
 }
 
@@ -60,7 +59,7 @@ func (a *App) dbCommand() *cobra.Command {
 	})
 	create.Flags().BoolVar(&split, "split", false, "give each data type its own keyspace, as MiMei's clients expect; by default a key has one type, as in Redis")
 	cmd := a.kindCommand(kindDB, "Create, import and export Redis databases", create, a.kindList(kindDB))
-	a.addGroup(cmd, kindDB, "data", "Data:", a.dbImport(), a.dbExport(), superseded(a.dbDiff(), "atoll changes"))
+	a.addGroup(cmd, kindDB, "data", "Data:", a.dbImport(), a.dbExport())
 	return cmd
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
-func (a *App) volumeTrash() *cobra.Command {
-	cmd := &cobra.Command{Use: "trash", Short: "List, restore and permanently delete removed volumes"}
+func (a *App) trashCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "trash", Short: "List, restore and permanently delete removed media", GroupID: groupMedia}
 	cmd.AddCommand(a.trashMove(), a.trashList(), a.trashRestore(), a.trashRemove(), a.trashPurge())
 	return cmd
 }
@@ -26,9 +26,9 @@ func (a *App) trashMove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "mv NAME...",
 		Aliases:           []string{"move"},
-		Short:             "Move volumes to the trash",
-		Example:           "  atoll volume trash mv disk1 --expires-at 30d",
-		Args:              someArgs("the name of at least one volume"),
+		Short:             "Move media to the trash",
+		Example:           "  atoll trash mv disk1 --expires-at 30d",
+		Args:              someArgs("the name of at least one medium"),
 		ValidArgsFunction: a.completeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &atollv1.MoveToTrashRequest{}
@@ -189,8 +189,8 @@ func (a *App) trashRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "restore ID|NAME",
 		Aliases:           []string{"undelete"},
-		Short:             "Restore a volume from the trash",
-		Example:           "  atoll volume trash restore disk1\n  atoll volume trash restore 3f9a01c2 --as disk1-old",
+		Short:             "Restore a medium from the trash",
+		Example:           "  atoll trash restore disk1\n  atoll trash restore 3f9a01c2 --as disk1-old",
 		Args:              exactArgs(1, "an id or a name"),
 		ValidArgsFunction: a.completeTrash,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -220,8 +220,8 @@ func (a *App) trashRemove() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:               "rm ID|NAME...",
-		Short:             "Permanently delete volumes in the trash",
-		Example:           "  atoll volume trash rm 3f9a01c2 --yes",
+		Short:             "Permanently delete media in the trash",
+		Example:           "  atoll trash rm 3f9a01c2 --yes",
 		Args:              someArgs("an id or a name"),
 		ValidArgsFunction: a.completeTrash,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -278,8 +278,8 @@ func (a *App) trashPurge() *cobra.Command {
 	var all, yes bool
 	cmd := &cobra.Command{
 		Use:     "purge",
-		Short:   "Permanently delete expired volumes, or with --all everything",
-		Example: "  atoll volume trash purge\n  atoll volume trash purge --expired-before 7d\n  atoll volume trash purge --all --yes",
+		Short:   "Permanently delete expired media, or with --all everything",
+		Example: "  atoll trash purge\n  atoll trash purge --expired-before 7d\n  atoll trash purge --all --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &atollv1.PurgeTrashRequest{All: all, ExpiredBefore: timestamppb.Now()}

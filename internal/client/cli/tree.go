@@ -27,22 +27,12 @@ func (a *App) treeCommands() []*cobra.Command {
 	a.alsoForFiles(mkdir, func(cmd *cobra.Command, specs []fileSpec) error {
 		return a.makeDirectories(cmd, specs, flagIsSet(cmd, "parents"))
 	})
-	ls.Short, ls.Example = "List media and directories, or files in a file system", ls.Example+"\n  atoll ls photos:/2024"
-	mkdir.Example += "\n  atoll mkdir photos:/2024"
 	cmds := []*cobra.Command{ls, mkdir, a.treeRemove(), mv, a.treeOwner(), a.grantCommand()}
 	for _, c := range cmds {
 		c.GroupID, c.ValidArgsFunction = "use", a.completeArgs
 	}
 	ls.GroupID, mv.GroupID = groupMedia, groupMedia
-	dir := superseded(&cobra.Command{Use: "dir", Short: "Create and remove directories"}, "atoll ls, mkdir and rmdir")
-	list, mk, rm := a.treeList(), a.treeMake(), a.treeRemove()
-	mk.Use, mk.Aliases = "mk PATH...", []string{"create", "mkdir"}
-	rm.Use, rm.Aliases = "rm PATH...", []string{"remove", "rmdir"}
-	dir.AddCommand(list, mk, rm)
-	for _, c := range dir.Commands() {
-		c.ValidArgsFunction = a.completeArgs
-	}
-	return append(cmds, dir)
+	return cmds
 }
 
 // cleanPath takes slashes off both ends; "" and "/" are the root.
@@ -52,8 +42,8 @@ func (a *App) treeList() *cobra.Command {
 	var recursive bool
 	cmd := &cobra.Command{
 		Use:     "ls [PATH]",
-		Short:   "List a directory",
-		Example: "  atoll ls\n  atoll ls projects -r",
+		Short:   "List media and directories, or files in a file system",
+		Example: "  atoll ls\n  atoll ls projects -r\n  atoll ls photos:/2024",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := ""
@@ -155,7 +145,7 @@ func (a *App) treeMake() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "mkdir PATH...",
 		Short:   "Create directories",
-		Example: "  atoll mkdir projects\n  atoll mkdir -P projects/2026/mail",
+		Example: "  atoll mkdir projects\n  atoll mkdir -P projects/2026/mail\n  atoll mkdir photos:/2024",
 		Args:    someArgs("a path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Parents = parents

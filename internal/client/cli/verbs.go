@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -26,15 +25,13 @@ type verb struct {
 
 // verbs returns the common commands, worded for a kind. Those of kindAny are the top-level ones.
 func (a *App) verbs(k kind) []verb {
-	snapshot := a.volumeSnapshot("snapshot")
 	verbs := []verb{
 		{a.volumeInfo(), groupMedia, harmless},
 		{a.volumeUsage(k), groupMedia, harmless},
 		{a.volumeSet(), groupMedia, changes},
 		{a.quotaCommand(), groupMedia, changes},
 		{a.volumeRemove(), groupMedia, removes},
-		{snapshot, groupVersions, harmless},
-		{superseded(a.volumeSnapshot("backup"), "atoll volume snapshot"), groupVersions, harmless},
+		{a.volumeSnapshot(), groupVersions, harmless},
 		{a.volumeVersions(), groupVersions, harmless},
 		{a.changesCommand(), groupVersions, harmless},
 		{a.volumeRestore(), groupVersions, rollsBack},
@@ -47,10 +44,7 @@ func (a *App) verbs(k kind) []verb {
 		{a.volumeFlatten(), groupVersions, changes},
 	}
 	if k != kindAny { // the top level has an mv that takes paths, and a check of many media
-		rename := a.volumeRename()
-		rename.Use = "rename NAME NEW"
-		verbs = append(verbs, verb{a.volumeCheck(), groupMedia, harmless}, verb{a.volumeRename(), groupMedia, renames},
-			verb{superseded(rename, "atoll volume mv"), groupMedia, renames})
+		verbs = append(verbs, verb{a.volumeCheck(), groupMedia, harmless}, verb{a.volumeRename(), groupMedia, renames})
 	}
 	for _, v := range verbs {
 		k.reword(v.cmd)
@@ -64,10 +58,6 @@ func (a *App) verbs(k kind) []verb {
 		}
 		v.cmd.GroupID = v.group
 		a.completeNames(k, v.cmd)
-	}
-	if k == kindAny || k == kindVolume { // Up to release 0.3.0, these two were aliases of "snap".
-		a.addSnapVerbs(snapshot, true)
-		snapshot.Long += "\n\nPut -- before a name that is also a verb, such as ls, rm or create."
 	}
 	return verbs
 }
@@ -118,27 +108,12 @@ func (a *App) completeNames(k kind, c *cobra.Command) {
 
 // mediaCommands are the top-level commands for media of all kinds.
 func (a *App) mediaCommands() []*cobra.Command {
-	trash := a.volumeTrash()
-	for _, c := range append(trash.Commands(), trash) {
-		kindAny.reword(c)
-	}
-	trash.GroupID = groupMedia
-	cmds := []*cobra.Command{trash}
+	cmds := []*cobra.Command{a.trashCommand()}
 	for _, v := range a.verbs(kindAny) {
 		v.cmd.Aliases = slices.DeleteFunc(v.cmd.Aliases, func(s string) bool { return s == "status" }) // "atoll status" is another command.
-		if v.cmd.Name() == "changes" {
-			v.cmd.SuggestFor = []string{"diff"}
-		}
 		cmds = append(cmds, v.cmd)
 	}
 	return cmds
-}
-
-// superseded hides a command that others have replaced. It works as before.
-func superseded(c *cobra.Command, by string) *cobra.Command {
-	c.Hidden = true
-	c.Long = cmp.Or(c.Long, c.Short+".") + "\n\nSuperseded by: " + by
-	return c
 }
 
 // flagIsSet reports whether a command has the named boolean flag and its value is true.

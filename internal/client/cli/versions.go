@@ -14,29 +14,13 @@ import (
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
-// snapCommand is "atoll snap" and "atoll volume snap".
-func (a *App) snapCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Short: "Manage versions (snapshots), with rbd's command names"}
-	a.addSnapVerbs(cmd, false)
-	return superseded(cmd, "atoll snapshot, versions, restore, protect, unprotect, mv and rm")
-}
-
-func (a *App) addSnapVerbs(cmd *cobra.Command, hidden bool) {
-	list := a.volumeVersions()
-	list.Use, list.Example = "ls NAME", "  atoll snap ls disk1"
-	cmd.AddCommand(a.snapCreate(), list, a.snapRemove(), a.snapPurge(), a.snapRename(), a.snapRollback(), a.snapProtect(true), a.snapProtect(false))
-	for _, c := range cmd.Commands() {
-		c.ValidArgsFunction, c.Hidden = a.completeArgs, hidden
-	}
-}
-
-// volumeSnapshot is "atoll volume snapshot", under the given name.
-func (a *App) volumeSnapshot(name string) *cobra.Command {
+func (a *App) volumeSnapshot() *cobra.Command {
 	var req atollv1.CreateVersionRequest
 	var freeze bool
 	cmd := &cobra.Command{
-		Use:   name + " NAME[@NEW]...",
-		Short: "Take a snapshot (a version) of the current state",
+		Use:        "snapshot NAME[@NEW]...",
+		SuggestFor: []string{"backup"},
+		Short:      "Take a snapshot (a version) of the current state",
 		Long: `Take a snapshot of a volume while it is in use. The snapshot, called a version,
 copies no data and is stored in the same cluster. It has a number and an
 optional name. If you name several volumes, all are captured at the same point
@@ -51,26 +35,6 @@ memory is not included: flush or freeze its file system first.`,
 		},
 	}
 	cmd.Flags().StringVar(&req.Name, "name", "", "name of the version")
-	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
-	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
-	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"atoll unprotect\"")
-	return cmd
-}
-
-func (a *App) snapCreate() *cobra.Command {
-	var req atollv1.CreateVersionRequest
-	var freeze bool
-	cmd := &cobra.Command{
-		Use:     "create NAME@NEW...",
-		Aliases: []string{"add"},
-		Short:   "Take a snapshot (a version) of the current state",
-		Example: "  atoll snap create disk1@monday\n  atoll snap create data@nightly logs@nightly",
-		Args:    someArgs("NAME@NEW, as in: atoll snap create disk1@monday"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.backup(cmd, args, &req, freeze)
-		},
-	}
-	cmd.Flags().StringVar(&req.Name, "snap", "", "name of the version, instead of NAME@NEW")
 	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
 	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
 	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"atoll unprotect\"")
@@ -246,37 +210,6 @@ func (a *App) clippedTable(headers []string, rows [][]string) {
 	a.Table(headers, rows)
 }
 
-func (a *App) snapRemove() *cobra.Command {
-	var snap snapFlag
-	var dry bool
-	cmd := &cobra.Command{
-		Use:   "rm NAME@VERSION...",
-		Short: "Delete versions",
-		Long: `Delete versions. Space that no other version references is freed in the
-background. Clones of a version are unaffected: its data is kept as long as they
-need it. A protected version must be unprotected first.`,
-		Example: "  atoll snap rm disk1@monday\n  atoll snap rm disk1@3 disk1@4 -n",
-		Args:    someArgs("NAME@VERSION, as in: atoll snap rm disk1@monday"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				for _, arg := range args {
-					s, err := snap.version(arg)
-					if err != nil {
-						return err
-					}
-					if err := a.deleteVersions(ctx, c, s.String(), &atollv1.DeleteVersionRequest{Name: s.String(), DryRun: dry}); err != nil {
-						return err
-					}
-				}
-				return nil
-			})
-		},
-	}
-	snap.add(cmd)
-	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
-	return addYes(cmd, "do not ask before a version that MiMei may refer to is deleted")
-}
-
 // deleteVersions deletes and tells what it gives back.
 func (a *App) deleteVersions(ctx context.Context, c *api.Client, what string, req *atollv1.DeleteVersionRequest) error {
 	r, err := c.Versions.DeleteVersion(ctx, req)
@@ -293,37 +226,6 @@ func (a *App) deleteVersions(ctx context.Context, c *api.Client, what string, re
 		}
 		fmt.Fprintf(a.Out, "%s %s%s\n", verb, what, room)
 	})
-}
-
-func (a *App) snapPurge() *cobra.Command {
-	var dry, yes bool
-	cmd := &cobra.Command{
-		Use:     "purge NAME",
-		Short:   "Delete all unprotected versions of a volume",
-		Example: "  atoll snap purge disk1 -n\n  atoll snap purge disk1 --yes",
-		Args:    exactArgs(1, "a volume's name"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := ParseSpec(args[0])
-			if err != nil {
-				return err
-			}
-			if s.Version != "" {
-				return client.Usagef("purge deletes all versions; want %s without a version, or use rm", s.Name)
-			}
-			if !dry && !yes {
-				ok, err := a.confirm("delete all versions of %s?", s.Name)
-				if err != nil || !ok {
-					return err
-				}
-			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				return a.purgeVersions(ctx, c, s.Name, dry)
-			})
-		},
-	}
-	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
-	return cmd
 }
 
 // purgeVersions deletes all versions that are not protected.
@@ -348,27 +250,18 @@ func (a *App) purgeVersions(ctx context.Context, c *api.Client, name string, dry
 	return nil
 }
 
-func (a *App) snapRename() *cobra.Command {
-	return &cobra.Command{
-		Use:     "rename NAME@VERSION NEW",
-		Short:   "Rename a version",
-		Example: "  atoll snap rename disk1@3 before-upgrade\n  atoll snap rename disk1@monday disk1@tuesday",
-		Args:    exactArgs(2, "NAME@VERSION and the new name"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var none snapFlag
-			s, err := none.version(args[0])
-			if err != nil {
-				return err
-			}
-			name := args[1]
-			if vol, version, ok := strings.Cut(volumeName(name), "@"); ok {
-				if name = version; vol != s.Name {
-					return client.Usagef("a version cannot move to another medium; want %s@NEW", s.Name)
-				}
-			}
-			return a.updateVersion(cmd, &atollv1.UpdateVersionRequest{Name: s.String(), NewName: &name})
-		},
+// renameVersion gives a version a new name, which may have the form NAME@NEW.
+func (a *App) renameVersion(cmd *cobra.Command, from, name string) error {
+	s, err := new(snapFlag).version("vol/" + from) // The caller has removed the optional prefix.
+	if err != nil {
+		return err
 	}
+	if vol, version, ok := strings.Cut(volumeName(name), "@"); ok {
+		if name = version; vol != s.Name {
+			return client.Usagef("a version cannot move to another medium; want %s@NEW", s.Name)
+		}
+	}
+	return a.updateVersion(cmd, &atollv1.UpdateVersionRequest{Name: s.String(), NewName: &name})
 }
 
 func (a *App) snapProtect(yes bool) *cobra.Command {
@@ -469,29 +362,6 @@ first, and that client's later requests fail.`,
 	cmd.Flags().BoolVar(&discard, "discard", false, "do not save the current state as a version")
 	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
 	addYes(cmd, restoreUsage)
-	return cmd
-}
-
-func (a *App) snapRollback() *cobra.Command {
-	var force bool
-	var snap snapFlag
-	cmd := &cobra.Command{
-		Use:     "rollback NAME@VERSION",
-		Aliases: []string{"revert"},
-		Short:   "Roll a volume back to a version, discarding the current state",
-		Example: "  atoll snap rollback disk1@monday",
-		Args:    exactArgs(1, "NAME@VERSION"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := snap.version(args[0])
-			if err != nil {
-				return err
-			}
-			return a.restore(cmd, s, false, force)
-		},
-	}
-	cmd.Flags().BoolVar(&force, "force", false, forceUsage+"; implies --yes")
-	addYes(cmd, restoreUsage)
-	snap.add(cmd)
 	return cmd
 }
 

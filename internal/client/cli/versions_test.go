@@ -90,7 +90,7 @@ func (f *fakeVersions) ListDirectory(_ context.Context, r *atollv1.ListDirectory
 func TestVersionTables(t *testing.T) {
 	f := &fakeVersions{fakeServer: fakeServer{volumes: twoVolumes()}}
 	serveFake(t, f)
-	for _, args := range [][]string{{"volume", "versions", "disk1"}, {"volume", "versions", "disk1", "--unique"}, {"snap", "ls", "disk1"}, {"volume", "ls", "-l"}, {"volume", "trash", "ls"}, {"ls", "-r"},
+	for _, args := range [][]string{{"volume", "versions", "disk1"}, {"volume", "versions", "disk1", "--unique"}, {"versions", "disk1"}, {"volume", "ls", "-l"}, {"trash", "ls"}, {"ls", "-r"},
 		{"rbd", "snap", "ls", "disk1"}, {"volume", "versions", "disk1", "--all"}} {
 		code, out, err := run(t, args...)
 		if code != 0 || err != "" {
@@ -112,7 +112,7 @@ func TestVersionTables(t *testing.T) {
 	if _, out, _ := run(t, "volume", "versions", "disk1", "-o", "jsonl"); strings.Count(out, "\n") != 3 || !strings.Contains(out, `"usedBytes":128974848`) {
 		t.Errorf("jsonl:\n%s", out)
 	}
-	if _, out, _ := run(t, "volume", "trash", "ls"); !strings.Contains(out, "012345678 ") || !strings.Contains(out, "fedcba98 ") || !strings.Contains(out, "never") {
+	if _, out, _ := run(t, "trash", "ls"); !strings.Contains(out, "012345678 ") || !strings.Contains(out, "fedcba98 ") || !strings.Contains(out, "never") {
 		t.Errorf("ids that tell entries apart, and no more:\n%s", out)
 	}
 	if _, out, _ := run(t, "ls", "-r"); !strings.Contains(out, "projects/mail\n") || !strings.Contains(out, "projects/\n") {
@@ -130,25 +130,25 @@ func TestVersionVerbs(t *testing.T) {
 		code     int
 		out, err string
 	}{
-		{"volume backup disk1@new -m x", 0, "disk1@new  version 13, ", ""},
-		{"volume backup disk1 projects/build-cache --name n", 0, "projects/build-cache@n  version 13", ""},
-		{"volume backup disk1@a disk1@b", 2, "", "one name"},
-		{"volume backup disk1@", 2, "", "names no version"},
-		{"snap rm disk1@monday", 0, "deleted disk1@monday (1 MiB per replica)", ""},
-		{"snap rm disk1 --snap monday -n", 0, "would delete disk1@monday", ""},
-		{"snap rm disk1", 2, "", "as in disk1@last"},
-		{"snap rm disk1@mondy", 3, "", `did you mean "disk1@monday"?`},
+		{"volume snapshot disk1@new -m x", 0, "disk1@new  version 13, ", ""},
+		{"volume snapshot disk1 projects/build-cache --name n", 0, "projects/build-cache@n  version 13", ""},
+		{"volume snapshot disk1@a disk1@b", 2, "", "one name"},
+		{"volume snapshot disk1@", 2, "", "names no version"},
+		{"rm disk1@monday", 0, "deleted disk1@monday (1 MiB per replica)", ""},
+		{"rm disk1@monday -n", 0, "would delete disk1@monday", ""},
+		{"protect disk1", 2, "", "as in disk1@last"},
+		{"rm disk1@mondy", 3, "", `did you mean "disk1@monday"?`},
 		{"volume rm disk1@monday", 0, "deleted disk1@monday", ""},
 		{"volume rm disk1@last", 2, "", "want its number or name"},
 		{"volume rm disk1@", 2, "", "names no version"},
-		{"snap purge disk1", 2, "", "--yes"},
+		{"rm --versions disk1", 2, "", "--yes"},
 		{"volume rm disk1", 0, "disk1 is in the trash, kept until ", "undo with: atoll trash restore 0123456789abcdef"},
 		{"volume rm disk1 --now --yes", 0, "deleted disk1 (5 MiB per replica)", ""},
-		{"volume trash restore disk1", 0, "restored 0123456789abcdef", ""}, // the newest of that name
+		{"trash restore disk1", 0, "restored 0123456789abcdef", ""}, // the newest of that name
 		{"rm disk1", 0, "disk1 is in the trash", "atoll trash restore"},
 		{"trash restore fedc", 0, "restored fedcba9876543210", ""},
-		{"volume trash restore 0123", 2, "", "a prefix of 2 IDs"},
-		{"volume trash restore nope", 3, "", "trash ls"},
+		{"trash restore 0123", 2, "", "a prefix of 2 IDs"},
+		{"trash restore nope", 3, "", "trash ls"},
 		{"volume limits disk1 --iops 100:200:10s --bytes 1M", 0, "iops     100    200       10", ""},
 		{"volume limits disk1 --iops 100:50", 2, "", "the burst is less"},
 		{"volume limits disk1 --bytes 100", 2, "", "no unit"},
@@ -168,7 +168,7 @@ func TestVersionVerbs(t *testing.T) {
 			t.Errorf("%s: %d\n%s%s", w.args, code, out, err)
 		}
 	}
-	run(t, strings.Fields("snap purge disk1 --yes")...)
+	run(t, strings.Fields("rm --versions disk1 --yes")...)
 	if got := strings.Join(f.deleted, " "); !strings.HasSuffix(got, " disk1@1 disk1@12") {
 		t.Errorf("purge deleted %s", got)
 	}
@@ -180,13 +180,13 @@ func TestCompleteVersions(t *testing.T) {
 	for _, w := range []struct{ line, want string }{
 		{"volume export disk1@", "disk1@monday disk1@a-rather-long-name disk1@12"},
 		{"volume export disk1@m", "disk1@monday"},
-		{"snap rm dis", "disk1@"},
-		{"volume backup dis", "disk1"},
+		{"protect dis", "disk1@"},
+		{"volume snapshot dis", "disk1"},
 		{"rbd snap ro", "rollback"},
 		{"rbd export disk1@a", "disk1@a-rather-long-name"},
 		{"ls p", "projects/"},
 		{"ls projects/", "projects/mail"},
-		{"volume trash restore f", "fedcba98"},
+		{"trash restore f", "fedcba98"},
 	} {
 		args := strings.Fields(w.line)
 		_, out, _ := run(t, append([]string{"__complete"}, args...)...)

@@ -19,8 +19,7 @@ func (a *App) volumeCommand() *cobra.Command {
 	cmd := a.kindCommand(kindVolume, "Create, resize, attach, import and export block volumes", a.volumeCreate(), a.volumeList())
 	cmd.Aliases = []string{"vol"}
 	a.addGroup(cmd, kindVolume, "data", "Images and blocks:", a.volumeResize(), a.volumeCopy(), a.volumeSparsify(), a.volumeImport(), a.volumeExport(),
-		a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify(), a.volumeMeta(), a.volumeRecover(),
-		superseded(a.volumeDiff(), "atoll changes"), superseded(a.volumeTrash(), "atoll trash"), a.snapCommand())
+		a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify(), a.volumeMeta(), a.volumeRecover())
 	a.addGroup(cmd, kindVolume, "device", "Devices:", a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeFence(), a.volumeHoldFrozen(),
 		a.volumeLimits(), a.volumeBench())
 	return cmd
