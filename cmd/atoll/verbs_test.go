@@ -413,6 +413,14 @@ func checkOtherCommands(s shell) {
 	s.run("volume mv photos pictures") // "atoll volume" takes any kind unless something would be lost.
 	s.run("volume restore pictures@v1")
 
+	db := testKinds[2]
+	s.create(db, "replaced")
+	if code, _, errOut := s.try(db.encode("third"), db.write+" --discard", "replaced"); code != 0 {
+		s.Fatal(errOut)
+	}
+	s.prints("third", db.read, "replaced")
+	s.hasVersions("replaced", "v1")
+
 	if code, _, errOut := s.try("data", "volume import - coded --redundancy replicas=2"); code != 0 {
 		s.Fatal(errOut)
 	}

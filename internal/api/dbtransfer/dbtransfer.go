@@ -46,6 +46,7 @@ type Request struct {
 	Name      string // Name is the database's name. An export also accepts NAME@VERSION.
 	Number    int64  // Number is the database number in the files; -1 imports the only one.
 	Overwrite bool   // an import replaces what the database has
+	Discard   bool   // With Overwrite, the old contents are not saved as a version.
 	Lossy     bool   // an import accepts what Atoll cannot keep
 	Valkey    bool   // an export has the expiry of hash fields in Valkey's encoding
 
@@ -56,6 +57,9 @@ type Request struct {
 func (r Request) Address() string {
 	query := url.Values{"name": {r.Name}, "number": {strconv.FormatInt(r.Number, 10)},
 		"overwrite": {strconv.FormatBool(r.Overwrite)}, "lossy": {strconv.FormatBool(r.Lossy)}, "valkey": {strconv.FormatBool(r.Valkey)}}
+	if r.Discard {
+		query.Set("discard", "true")
+	}
 	if r.AllowHoles {
 		query.Set("allow-holes", "true")
 	}
@@ -69,7 +73,7 @@ func ParseRequest(query url.Values) (Request, error) {
 		return Request{}, fmt.Errorf("database number %.40q: %w", query.Get("number"), atoll.ErrInvalid)
 	}
 	return Request{Name: query.Get("name"), Number: number, Overwrite: query.Get("overwrite") == "true", Lossy: query.Get("lossy") == "true",
-		Valkey: query.Get("valkey") == "true", AllowHoles: query.Get("allow-holes") == "true"}, nil
+		Valkey: query.Get("valkey") == "true", Discard: query.Get("discard") == "true", AllowHoles: query.Get("allow-holes") == "true"}, nil
 }
 
 // Result says what a transfer has done.

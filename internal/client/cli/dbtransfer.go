@@ -77,6 +77,7 @@ with gzip, xz, zstd or bzip2.`,
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database to import (default: the only one that has data)")
 	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database, after saving them as a version")
+	cmd.Flags().BoolVar(&q.Discard, "discard", false, "with --overwrite, do not save the old contents as a version")
 	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "leave out streams' XADD IDMP ids, and modules' data outside of keys")
 	return cmd
 }

@@ -25,6 +25,7 @@ func flagRules() map[string][]flagRule {
 	return map[string][]flagRule{
 		"check":              {notEmpty("data"), needs("disk", "data"), needs("as", "adopt"), needs("kind", "adopt"), needs("size", "adopt")},
 		"cp":                 {excludes("all", "quick")},
+		"db import":          {needs("discard", "overwrite")},
 		"demo":               {noLogin},
 		"fs mount":           mount,
 		"fs quota":           {notEmpty("uid")},

@@ -77,6 +77,7 @@ func TestFlagsWithoutEffectAreRefused(t *testing.T) {
 		"volume import disk.img disk1 --force":         "--force needs --overwrite",
 		"volume export disk1 f --resume --allow-holes": "--allow-holes cannot be combined with --resume",
 		"trash purge --all --expired-before 1d --yes":  "--all cannot be combined with --expired-before",
+		"db import dump.rdb db0 --discard":             "--discard needs --overwrite",
 		"check --disk /mnt/a":                          "--disk needs --data",
 		"python --dir /tmp":                            "--dir needs --env or --wheel",
 		"cluster recover":                              "[data] is required",

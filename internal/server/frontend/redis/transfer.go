@@ -168,11 +168,12 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 		return err
 	}
 	var saved uint64
+	replaces := q.Overwrite && (errors.Is(err, resp.ErrNotEmpty) || errors.Is(err, atoll.ErrCorrupt))
 	switch {
-	case err == nil:
+	case err == nil, replaces && q.Discard:
 		_, err = ingest.ImportDatabase(ctx, &local.EngineHandle, load)
 		s.noteImport(ctx, local.Rec.Name, q.Overwrite, err)
-	case q.Overwrite && (errors.Is(err, resp.ErrNotEmpty) || errors.Is(err, atoll.ErrCorrupt)):
+	case replaces:
 		saved, err = ingest.OverwriteDatabase(ctx, &local.EngineHandle, load)
 		s.noteImport(ctx, local.Rec.Name, q.Overwrite, err)
 	}
