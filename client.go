@@ -147,19 +147,19 @@ func volumeInfo(v *atollv1.Volume) VolumeInfo {
 // releases the writes that wait.
 func (c *Client) SetMinReplicas(ctx context.Context, name string, n int) error {
 	minimum := int32(n)
-	_, err := c.api.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, MinReplicas: &minimum})
+	_, err := c.api.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, MinReplicas: &minimum})
 	return err
 }
 
 // SetExclusive changes CreateOptions.Exclusive of a volume. Clients that have it open stay connected.
 func (c *Client) SetExclusive(ctx context.Context, name string, exclusive bool) error {
-	_, err := c.api.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Exclusive: &exclusive})
+	_, err := c.api.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Exclusive: &exclusive})
 	return err
 }
 
 // SetCompress changes CreateOptions.Compress of a volume or file system. Turning it off expands nothing by itself.
 func (c *Client) SetCompress(ctx context.Context, name string, compress bool) error {
-	_, err := c.api.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Compress: &compress})
+	_, err := c.api.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Compress: &compress})
 	return err
 }
 

@@ -128,9 +128,6 @@ func (c *Client) LockVersion(ctx context.Context, name string, until time.Time) 
 	if err != nil {
 		return Version{}, err
 	}
-	if resp.LockedUntil == nil && time.Now().Before(until) {
-		return Version{}, fmt.Errorf("lock %q: the server is older than 0.5.0: %w", name, ErrUnsupported)
-	}
 	return version(resp, ""), nil
 }
 

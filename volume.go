@@ -60,8 +60,6 @@ type link struct {
 	// that a write is durable when it returns.
 	epoch uint64
 	safe  bool
-	// fencing is set if all servers could be fenced when the connection was made.
-	fencing bool
 }
 
 var (
@@ -99,8 +97,7 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	if n := resp.MirrorVersion; n != 0 && !version {
 		name = fmt.Sprint(base, "@", n)
 	}
-	l.export, l.fencing = name, c.api.Fencing()
-	l.epoch, l.safe = resp.Epoch, resp.Cache == "writethrough"
+	l.export, l.epoch, l.safe = name, resp.Epoch, resp.Cache == "writethrough"
 	err = fmt.Errorf("the server has no address that can be reached from here: %w", ErrUnavailable)
 	for _, u := range resp.Urls {
 		a, invalid := nbd.ParseURI(u)
@@ -108,14 +105,8 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 			continue
 		}
 		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLSFor(ctx, u), GreetTimeout: greetTimeout, Cached: true}); err == nil {
-			if !l.fencing {
-				return l, nil
-			}
 			l.pool.Supervise(func(ctx context.Context) ([]string, error) {
 				now, err := c.api.Volumes.GetVolume(ctx, request)
-				if !c.api.Fencing() { // An older server has returned.
-					return nil, err
-				}
 				return now.GetUrls(), err
 			})
 			return l, nil
@@ -336,7 +327,7 @@ func (v *Volume) leftBehind(ctx context.Context, l link, err error) bool {
 	defer cancel()
 	name, _, version := strings.Cut(v.export, "@")
 	now, err := v.c.api.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: name, Open: !version})
-	return err == nil && now.Epoch > l.epoch && l.fencing && v.c.api.Fencing()
+	return err == nil && now.Epoch > l.epoch
 }
 
 // errClosed is the end of a volume that its user closed.

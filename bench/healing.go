@@ -267,7 +267,7 @@ func (b *versionsBench) codingOnce(ctx context.Context) (err error) {
 	if err := fill(ctx, cold, e, 8); err != nil {
 		return err
 	}
-	if _, err := s.client.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: "ec=4+2"}); err != nil {
+	if _, err := s.client.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "cold", Redundancy: "ec=4+2"}); err != nil {
 		return fmt.Errorf("code the volume: %w", err)
 	}
 	// The rate is that from the first coded segment to the one with which nearly all

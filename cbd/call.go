@@ -45,8 +45,6 @@ type answer struct {
 	Cluster  string     `json:"cluster"`
 	Poolsets []string   `json:"poolsets"`
 	Servers  []string   `json:"servers"`
-
-	fencing bool // The answer had failover.FencingHeader.
 }
 
 // servers asks the servers of a cluster.
@@ -143,7 +141,6 @@ func (s *servers) ask(ctx context.Context, name string, body []byte) (a answer, 
 	if err := json.Unmarshal(text, &a); err != nil {
 		return a, fail(Failed, "%s answers nonsense: %v", origin, err)
 	}
-	a.fencing = resp.Header.Get(failover.FencingHeader) != ""
 	s.transport.Learn(origin, a.Cluster, a.Servers)
 	if a.Code != 0 {
 		return a, &failure{-a.Code, a.Message}

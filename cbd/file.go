@@ -29,7 +29,6 @@ type file struct {
 	mu struct {
 		sync.Mutex // held for memory work only
 		urls       []string
-		fencing    bool
 		session    string
 		size       int64
 		pool       *nbd.Pool // nil while there is no connection
@@ -62,18 +61,15 @@ func (f *file) locate() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.urls, f.mu.session, f.mu.size, f.mu.fencing = a.URLs, a.Session, a.Length, a.fencing
+	f.mu.urls, f.mu.session, f.mu.size = a.URLs, a.Session, a.Length
 	return nil
 }
 
-// addresses returns where the volume is served now, or nothing if a server cannot be fenced. It keeps no session.
+// addresses returns where the volume is served now. It keeps no session.
 func (f *file) addresses(ctx context.Context) ([]string, error) {
 	a, err := f.s.callContext(ctx, "open", f.ask(question{}))
 	if err == nil {
 		_, _ = f.s.callContext(ctx, "close", f.ask(question{Session: a.Session})) // The server forgets it by itself.
-	}
-	if !a.fencing {
-		return nil, err
 	}
 	return a.URLs, err
 }
@@ -93,7 +89,7 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 		return nil, ctx.Err()
 	}
 	f.mu.Lock()
-	pool, urls, closed, fencing := f.mu.pool, f.mu.urls, f.mu.closed, f.mu.fencing
+	pool, urls, closed := f.mu.pool, f.mu.urls, f.mu.closed
 	f.mu.Unlock()
 	if closed {
 		return nil, fail(BadFD, "the file was closed")
@@ -104,9 +100,7 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 	err := errors.New("the server reported no address")
 	for _, u := range urls {
 		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS, GreetTimeout: greetTimeout}); err == nil {
-			if fencing {
-				pool.Supervise(f.addresses)
-			}
+			pool.Supervise(f.addresses)
 			break
 		}
 	}

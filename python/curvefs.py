@@ -915,11 +915,7 @@ class _Shared(object):
             conn.request("GET", "/healthz")
             health = conn.getresponse()
             health.read(1 << 16)
-            cluster = health.getheader("Atoll-Cluster")
-            if not cluster:  # Releases up to 0.2.0 tell it only in this call.
-                conn.request("POST", "/curve/v1/clusterid", "{}", {"Content-Type": "application/json"})
-                resp = conn.getresponse()
-                cluster = json.loads(resp.read(1 << 16).decode("utf-8")).get("cluster", "") if resp.status == 200 else ""
+            cluster = health.getheader("Atoll-Cluster", "")
         behind_proxy = not cluster and addr == self.conf.servers[0]
         if not behind_proxy and not self._adopt(cluster):
             raise _Broken("it is not a server of this cluster")
@@ -1011,7 +1007,6 @@ class _Shared(object):
         if answer["code"]:
             raise _Failure(-answer["code"], answer.get("message", ""))
         self._learn(addr, answer)
-        answer["fencing"] = bool(resp.getheader("Atoll-Fencing"))
         return answer
 
 
@@ -1030,14 +1025,13 @@ class _File(object):
         self.closed = False
         self.session = ""
         self.urls = ()
-        self.fencing = False  # The cluster keeps a server that was left from writing later.
         self.size = 0
 
     def open(self, precise=False):
         answer = self.client._shared().call("open", dict(self.cred, path=self.path, precise=precise))
         self.session = answer["session"]
         self.urls = [str(u) for u in answer["urls"]]
-        self.size, self.fencing = answer["length"], answer["fencing"]
+        self.size = answer["length"]
 
     def connect(self, timeout=None):
         """A new connection, to the first address that works."""
@@ -1052,8 +1046,7 @@ class _File(object):
                 continue
             if conn.size > self.size:
                 self.size = conn.size
-            if self.fencing:
-                self.client._shared().supervise(conn, self)
+            self.client._shared().supervise(conn, self)
             return conn
         raise _Broken(why)
 
@@ -1119,9 +1112,9 @@ class _File(object):
 
     def has_left(self, endpoint):
         # type: (tuple[str, object]) -> bool
-        """Whether the cluster now serves the volume only at other addresses, and can fence this one."""
+        """Whether the cluster now serves the volume only at other addresses."""
         self.renew()
-        return self.fencing and endpoint not in [_endpoint(url) for url in self.urls]
+        return endpoint not in [_endpoint(url) for url in self.urls]
 
     def renew(self):
         """Ask where the volume is served now, unless another thread does."""

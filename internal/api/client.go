@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"connectrpc.com/connect"
 
@@ -56,7 +55,7 @@ type Client struct {
 	failover      *failover.Transport
 	stopDiscovery func()
 
-	fencing *atomic.Bool
+	release *serverRelease
 
 	opts    []connect.ClientOption
 	invoked *sync.Map // by procedure, the *connect.Client of Invoke
@@ -131,7 +130,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 		S3:       atollv1connect.NewS3ServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
-		fencing: new(atomic.Bool),
+		release: new(serverRelease),
 		direct:  !slices.ContainsFunc(servers, func(a failover.Address) bool { return a.Socket == "" }),
 	}
 	return c
@@ -235,14 +234,21 @@ func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if err := i.c.checkTarget(req.Spec().Procedure); err != nil {
 			return nil, err
 		}
+		if i.c.release.tooOld.Load() { // It may have been upgraded since.
+			if err := i.c.checkRelease(ctx); err != nil {
+				return nil, err
+			}
+		}
 		i.header(ctx, req.Header())
 		defer progress.From(ctx).Await()()
 		resp, err := next(relayProgress(ctx), req)
 		if err != nil {
 			return nil, received(ctx, err)
 		}
-		if req.Spec().Procedure == atollv1connect.VolumeServiceGetVolumeProcedure {
-			i.c.fencing.Store(resp.Header().Get(failover.FencingHeader) != "")
+		if resp.Header().Get(headerProtocol) == "" {
+			if err := i.c.checkRelease(ctx); err != nil {
+				return nil, err
+			}
 		}
 		i.c.observe(resp)
 		return resp, nil

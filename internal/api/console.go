@@ -255,7 +255,7 @@ func answerJSON(w http.ResponseWriter, v any) {
 type LoginCode struct {
 	Code    string    `json:"code"`
 	Expires time.Time `json:"expires"`
-	// TLS says that the console needs https. Servers up to 0.3.0 never set it.
+	// TLS says that the console needs https.
 	TLS bool `json:"tls,omitempty"`
 }
 

@@ -45,7 +45,7 @@ var kinds = []kind{
 	{atoll.ErrUnsupported, "UNSUPPORTED", connect.CodeUnimplemented},
 }
 
-// HintOlderServer is the hint for a request that the server does not know.
+// HintOlderServer is the hint for a call that the server does not know, as during a rolling upgrade.
 const HintOlderServer = "this server runs an older release; upgrade it, or restart it if you have"
 
 // hinted is an error that knows what the user can do about it.

@@ -29,7 +29,7 @@ func WithOrigin(ctx context.Context, o Origin) context.Context {
 	return context.WithValue(ctx, originKey{}, o)
 }
 
-// OriginOf returns the zero Origin for a server's own work, and for what an older release has forwarded.
+// OriginOf returns the zero Origin for a server's own work.
 func OriginOf(ctx context.Context) Origin {
 	o, _ := ctx.Value(originKey{}).(Origin)
 	return o

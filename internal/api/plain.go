@@ -153,7 +153,7 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 	}
 	body, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
-		return nil, errors.Join(fmt.Errorf("the server does not support %s; does it run release 0.1.0? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
+		return nil, errors.Join(fmt.Errorf("the server does not support %s: %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
 	}
 	s.body, s.stopDiscovery = body, c.startDiscovery() // The connection may outlive the client.
 	conn := s.Conn

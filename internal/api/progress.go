@@ -21,7 +21,7 @@ import (
 
 // headerProgress in a request asks for reports, and gives the milliseconds after which the client gives up without one,
 // or 0. Until the answer begins, each report is this header in a response "102 Processing". Later ones are part
-// of a streamed answer. Older servers ignore the header, and older clients do not send it.
+// of a streamed answer.
 const headerProgress = "Atoll-Progress"
 
 const (
@@ -38,11 +38,13 @@ func (c *Client) AssumeClusterTLS() {
 	c.direct = !slices.ContainsFunc(c.servers, func(a failover.Address) bool { return a.Socket == "" && !strings.HasPrefix(a.URL, "https://") })
 }
 
+// GetsProgress reports whether the client's calls get reports, which they do unless a proxy may be on the way.
+func (c *Client) GetsProgress() bool { return c.direct }
+
 // askForProgress sets the header of a request whose context has a meter, unless a proxy may be on the way. Some take an
 // interim response for the final one, and add no header by which the server could tell.
 func (c *Client) askForProgress(ctx context.Context, h http.Header) {
-	if meter := progress.From(ctx); meter != nil && c.direct {
-		meter.Delegate()
+	if progress.From(ctx) != nil && c.direct {
 		h.Set(headerProgress, strconv.FormatInt(progress.Timeout(ctx).Milliseconds(), 10))
 	}
 }
@@ -107,7 +109,6 @@ func proxyProgress(ctx context.Context) (done func()) {
 	if !ok {
 		return func() {}
 	}
-	w.meter.Delegate()
 	w.proxied.Store(true)
 	return func() { w.proxied.Store(false) }
 }

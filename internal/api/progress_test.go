@@ -30,7 +30,6 @@ type slowBackend struct {
 	primary *Client
 	stalled chan error // If this is set, the work stalls halfway, and sends the error that ends it.
 	stuck   bool       // The work never advances.
-	old     bool       // The server ignores requests for reports, as release 0.4.0 does.
 }
 
 func (b *slowBackend) work(ctx context.Context) error {
@@ -110,12 +109,7 @@ func (c *slowCluster) serve(t *testing.T, addr string, b *slowBackend) *Client {
 		t.Fatal(err)
 	}
 	_, local := NewHandlers(withFake(b, Options{Mounts: []Mount{{Path: files.Prefix, Known: b}}}))
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if b.old {
-			r.Header.Del(headerProgress)
-		}
-		local.ServeHTTP(w, r)
-	})}
+	server := &http.Server{Handler: local}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	client, err := NewClient(addr, Credential{}, nil)
@@ -166,7 +160,7 @@ func TestProgressExtendsTimeout(t *testing.T) {
 	for name, call := range slowCalls {
 		synctest.Test(t, func(t *testing.T) {
 			c, display := newSlowCluster(t), &lastReport{}
-			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), display, false), time.Minute)
+			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), display), time.Minute)
 			defer cancel()
 			n, err := call(ctx, c.forwarded)
 			if n != 2 || err != nil || !strings.HasSuffix(display.text, " of 120 files") {
@@ -181,7 +175,7 @@ func TestStallTimesOut(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, display, begun := newSlowCluster(t), &lastReport{}, time.Now()
 			c.primary.stalled = make(chan error, 1)
-			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), display, false), time.Minute)
+			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), display), time.Minute)
 			defer cancel()
 			_, err := call(ctx, c.forwarded)
 			<-c.primary.stalled
@@ -192,7 +186,7 @@ func TestStallTimesOut(t *testing.T) {
 	}
 }
 
-// Older clients, and those behind a proxy, get no reports. The server's own limit still follows the progress.
+// Clients that do not ask, and those behind a proxy, get no reports. The server's own limit still follows the progress.
 func TestNoReportsUnlessAsked(t *testing.T) {
 	for _, headers := range []string{"", "Atoll-Progress: 0\r\nX-Forwarded-For: client\r\n"} {
 		for _, request := range []string{"POST /atoll.v1.NamespaceService/GetEntry", "GET " + files.Address("fs", "")} {
@@ -216,29 +210,13 @@ func TestNoReportsUnlessAsked(t *testing.T) {
 	}
 }
 
-// A lenient client gives up on a primary that never advances, but waits for an older one, whatever it has heard before.
-func TestLenientClientTellsStuckFromOld(t *testing.T) {
+// Reports without a position keep no call alive.
+func TestWorkThatNeverAdvancesTimesOut(t *testing.T) {
 	for name, call := range slowCalls {
-		synctest.Test(t, func(t *testing.T) {
-			c := newSlowCluster(t)
-			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), &lastReport{}, true), time.Minute)
-			defer cancel()
-			if n, err := call(ctx, c.forwarded); n != 2 || err != nil {
-				t.Errorf("%s: %d answers: %v", name, n, err)
-			}
-			c.primary.old = true
-			via := c.forwarded
-			if name == "unary" { // A gateway would end this call by its own limit.
-				via = c.direct
-			}
-			if n, err := call(ctx, via); n != 2 || err != nil {
-				t.Errorf("%s: %d answers from an older primary: %v", name, n, err)
-			}
-		})
 		synctest.Test(t, func(t *testing.T) {
 			c, begun := newSlowCluster(t), time.Now()
 			c.primary.stuck = true
-			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), &lastReport{}, true), time.Minute)
+			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), &lastReport{}), time.Minute)
 			defer cancel()
 			if _, err := call(ctx, c.forwarded); KindName(err) != KindName(atoll.ErrTimeout) || time.Since(begun) > 4*time.Minute {
 				t.Errorf("%s: ended after %v: %v", name, time.Since(begun), err)

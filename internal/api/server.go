@@ -103,7 +103,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			public.Handle(m.Path, withAddress(admitPages(m), false))
 		}
 	}
-	return refuseTricks(announceFencing(public)), refuseTricks(announceFencing(private))
+	return refuseTricks(announceRelease(public)), refuseTricks(announceRelease(private))
 }
 
 // IsControl reports whether a request is for the control API, the console, a health check, metrics or a profile.
@@ -246,8 +246,8 @@ func ownName(r *http.Request) bool {
 	return name == "" || name == "localhost" || ip != nil
 }
 
-// Calls end after so long without progress. The longer limit is for those that an older primary may take hours
-// to answer, without a report.
+// Calls end after so long without progress. The longer limit is for those that may wait or read for hours
+// without a report.
 const (
 	longCall  = 24 * time.Hour
 	otherCall = 10 * time.Minute

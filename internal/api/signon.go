@@ -202,8 +202,8 @@ func (c *Client) postJSON(ctx context.Context, path string, request, result any)
 		return err
 	}
 	resp, err := c.Do(ctx, http.MethodPost, path, nil, bytes.NewReader(body), int64(len(body)))
-	if errors.Is(err, errNoCredential) { // An older server asks for one at every path that it does not know.
-		return WithHint(fmt.Errorf("single sign-on: %w", atoll.ErrUnsupported), HintOlderServer)
+	if errors.Is(err, errNoCredential) { // A server asks for one at every path that it does not serve.
+		return fmt.Errorf("single sign-on at this server: %w", atoll.ErrUnsupported)
 	}
 	if err != nil {
 		return err

@@ -275,7 +275,7 @@ func testChangesOutlastOldBackup(t *testing.T) {
 	dev := open(t, other, "open")
 	backup := backUp(t, s)
 	ok(s.control.Names.Rename(ctx, &atollv1.RenameRequest{From: "before", To: "after"}))
-	ok(s.control.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "strict", MinReplicas: new(int32(2))}))
+	ok(s.control.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "strict", MinReplicas: new(int32(2))}))
 	for _, name := range []string{"closed", "open"} {
 		ok(s.control.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: name, Owner: "alice"}))
 		ok(s.control.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{"description": "new"}}))

@@ -99,9 +99,9 @@ func (c *classCluster) close(name string) {
 	eventually(c.t, "closed", func() bool { return c.volumes.CloseID(c.t.Context(), id) || !c.volumes.Has(id) })
 }
 
-func (c *classCluster) set(r *atollv1.SetRedundancyRequest) {
+func (c *classCluster) set(r *atollv1.SetSettingsRequest) {
 	c.t.Helper()
-	_, err := c.control.Volumes.SetRedundancy(c.t.Context(), r)
+	_, err := c.control.Volumes.SetSettings(c.t.Context(), r)
 	noError(c.t, err)
 }
 
@@ -193,13 +193,13 @@ func testClassOfAMedium(t *testing.T) {
 	c := newClassCluster(t, 3, 4)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 6)
 	c.await("v", 18, -1)
-	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("slow")})
+	c.set(&atollv1.SetSettingsRequest{Name: "v", DiskClass: proto.String("slow")})
 	c.await("v", -1, 18)
 	eventually(t, "nothing is misplaced", func() bool {
 		v := c.info("v")
 		return v.DiskClass == "slow" && v.MisplacedBytes != nil && v.GetMisplacedBytes() == 0
 	})
-	c.set(&atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=3"})
+	c.set(&atollv1.SetSettingsRequest{Name: "v", Redundancy: "replicas=3"})
 	mustStop(t, c.Server)
 	c.Server = start(t, c.cfg, Options{})
 	c.check("v", 6, 1)
@@ -247,7 +247,7 @@ func testColdClassByAge(t *testing.T) {
 	c.await("old", 6, 12)
 	c.check("old", 6, 1)
 
-	c.set(&atollv1.SetRedundancyRequest{Name: "old", ColdClass: proto.String("none")})
+	c.set(&atollv1.SetSettingsRequest{Name: "old", ColdClass: proto.String("none")})
 	c.await("old", 18, -1)
 	c.check("old", 6, 1)
 }
@@ -265,7 +265,7 @@ func testColdClassWithErasureCoding(t *testing.T) {
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", Redundancy: "ec=2+2"}, 8)
 	recode(t, c.Server, "v")
 	recode(t, c.Server, "v")
-	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("fast"), ColdClass: proto.String("slow")})
+	c.set(&atollv1.SetSettingsRequest{Name: "v", DiskClass: proto.String("fast"), ColdClass: proto.String("slow")})
 	c.await("v", 0, 16)
 	c.check("v", 8, 1)
 
@@ -390,7 +390,7 @@ func testFullClass(t *testing.T) {
 		return byClass["fast"] > 2*byClass["slow"] && fewest == 3
 	})
 	c.fill(&atollv1.CreateVolumeRequest{Name: "other", DiskClass: "slow"}, 2)
-	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("slow")})
+	c.set(&atollv1.SetSettingsRequest{Name: "v", DiskClass: proto.String("slow")})
 	put(t, dev, 100<<20, 1<<20, 7)
 	same(t, dev, written-1, 1)
 }
@@ -447,7 +447,7 @@ func testClassRefusals(t *testing.T) {
 		}
 	}
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "slow"}, 0)
-	_, err := c.control.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=4"})
+	_, err := c.control.Volumes.SetSettings(t.Context(), &atollv1.SetSettingsRequest{Name: "v", Redundancy: "replicas=4"})
 	if !errors.Is(err, atoll.ErrInvalid) || c.info("v").Replicas != 3 {
 		t.Errorf("more replicas than the class has nodes: %v", err)
 	}

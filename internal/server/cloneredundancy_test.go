@@ -20,7 +20,7 @@ func testCloneReportsSharedRedundancy(t *testing.T) {
 	b := s.control
 	set := func(name, redundancy, shared string) {
 		t.Helper()
-		v, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
+		v, err := b.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Redundancy: redundancy})
 		is(t, shared)(v.GetSharedRedundancy(), err)
 	}
 	wantWeak := func(shared string) {

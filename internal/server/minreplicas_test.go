@@ -116,7 +116,7 @@ func testWritesWaitForMinReplicas(t *testing.T) {
 	}
 	setAll := func(n int32) {
 		for _, name := range media.names() {
-			succeeds(t)(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, MinReplicas: &n}))
+			succeeds(t)(c.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, MinReplicas: &n}))
 		}
 	}
 	_, wait := media.write("a")
@@ -254,7 +254,7 @@ func testMinReplicasIsValidated(t *testing.T) {
 		return errorOf(c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "new", SizeBytes: 1 << 20, Redundancy: redundancy, MinReplicas: n}))
 	}
 	set := func(redundancy string, n int32) error {
-		return errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "disk", Redundancy: redundancy, MinReplicas: &n}))
+		return errorOf(c.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "disk", Redundancy: redundancy, MinReplicas: &n}))
 	}
 	configure := func(name, value string) error {
 		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}))
@@ -263,7 +263,7 @@ func testMinReplicasIsValidated(t *testing.T) {
 	noError(t, set("", 3))
 	for _, err := range []error{
 		createWith("replicas=2", 3), createWith("ec=2+1", 3), createWith("", -1), set("", 4), set("replicas=1", 2),
-		errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "disk", Redundancy: "replicas=2"})),
+		errorOf(c.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "disk", Redundancy: "replicas=2"})),
 		configure("min-replicas", "6"), configure("min-replicas", "two"), configure("replica-timeout", "900ms"), configure("replica-timeout", "61s"),
 	} {
 		want(t, err, atoll.ErrInvalid)

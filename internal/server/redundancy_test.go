@@ -146,7 +146,7 @@ func testCodedVolume(t *testing.T) {
 		return err == nil && st.NodesUp == 6
 	})
 	for _, to := range []string{"ec=2+1", "replicas=3"} {
-		if v, err = b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil || v.Redundancy != to {
+		if v, err = b.Volumes.SetSettings(t.Context(), &atollv1.SetSettingsRequest{Name: "cold", Redundancy: to}); err != nil || v.Redundancy != to {
 			t.Fatalf("%v, %v", v, err)
 		}
 		recode(t, s, "cold")
@@ -177,7 +177,7 @@ func testRedundancyRefusals(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	if _, err := b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "none", Redundancy: "ec=2+1"}); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := b.Volumes.SetSettings(t.Context(), &atollv1.SetSettingsRequest{Name: "none", Redundancy: "ec=2+1"}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("no such volume: %v", err)
 	}
 }
@@ -239,7 +239,7 @@ func TestCodedSpeed(t *testing.T) {
 	}
 	reads("replicated")
 	reads("replicated, again")
-	if _, err := b.Volumes.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "ec=4+2"}); err != nil {
+	if _, err := b.Volumes.SetSettings(t.Context(), &atollv1.SetSettingsRequest{Name: "v", Redundancy: "ec=4+2"}); err != nil {
 		t.Fatal(err)
 	}
 	begun := time.Now()

@@ -59,7 +59,7 @@ func testUnusedCodesAreForgotten(t *testing.T) {
 		}
 	}
 	inject("kill") // This keeps the shards in place.
-	if _, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "changed", Redundancy: "replicas=3"}); err != nil {
+	if _, err := b.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "changed", Redundancy: "replicas=3"}); err != nil {
 		t.Fatal(err)
 	}
 	s.monitor.KeepAllReplicas(ctx)

@@ -127,7 +127,7 @@ func testBackupOlderThanEverything(t *testing.T) {
 	createFilled(t, s, "coded", "ec=2+1")
 	recode(t, s, "coded")
 	for name, redundancy := range map[string]string{"wide": "ec=4+2", "narrow": "ec=3+1"} {
-		ok(s.control.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy}))
+		ok(s.control.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Redundancy: redundancy}))
 		recode(t, s, name)
 	}
 	ok(s.control.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: "rewritten"}))

@@ -9219,8 +9219,7 @@ type UpdateVersionRequest struct {
 	NewName   *string                `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3,oneof" json:"new_name,omitempty"`
 	Memo      *string                `protobuf:"bytes,3,opt,name=memo,proto3,oneof" json:"memo,omitempty"`
 	Protected *bool                  `protobuf:"varint,4,opt,name=protected,proto3,oneof" json:"protected,omitempty"`
-	// Locks the version, or extends its lock. Nobody can shorten or lift a lock. Servers up
-	// to 0.4.0 ignore the field, so check locked_until in the response.
+	// Locks the version, or extends its lock. Nobody can shorten or lift a lock.
 	LockUntil     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=lock_until,json=lockUntil,proto3" json:"lock_until,omitempty"`
 	MediumId      string                 `protobuf:"bytes,6,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"` // if not empty, the call fails with a conflict unless the name is this medium's
 	unknownFields protoimpl.UnknownFields
@@ -9304,7 +9303,7 @@ type DeleteVersionRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME@VERSION, or NAME with all
 	All           bool                   `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	MediumId      string                 `protobuf:"bytes,4,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"` // as in UpdateVersionRequest; servers up to 0.4.0 ignore it
+	MediumId      string                 `protobuf:"bytes,4,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"` // as in UpdateVersionRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16325,7 +16324,7 @@ type RestoreFromRemoteRequest struct {
 	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // take only copies from the cluster whose id begins with this
 	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
 	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, access keys, settings, rules and directories without media
-	Live          bool                   `protobuf:"varint,242,opt,name=live,proto3" json:"live,omitempty"`                            // like all, but without deleted media; leave all unset, so that an older server refuses
+	Live          bool                   `protobuf:"varint,242,opt,name=live,proto3" json:"live,omitempty"`                            // like all, but without deleted media
 	NoLocks       bool                   `protobuf:"varint,243,opt,name=no_locks,json=noLocks,proto3" json:"no_locks,omitempty"`       // do not lock the versions whose originals were locked; new_name and allow_holes imply it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -20489,7 +20488,7 @@ type CreateAccessKeyRequest struct {
 	Prefix   string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"` // needs a bucket
 	Life     *durationpb.Duration   `protobuf:"bytes,5,opt,name=life,proto3" json:"life,omitempty"`     // absent: it never expires
 	// An administrator can give the ID and secret of a key from another S3 server.
-	// The response then has no secret. Servers of 0.3.0 make a new key instead.
+	// The response then has no secret.
 	ImportId      string `protobuf:"bytes,9,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
 	ImportSecret  string `protobuf:"bytes,10,opt,name=import_secret,json=importSecret,proto3" json:"import_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields

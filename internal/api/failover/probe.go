@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,8 +15,7 @@ import (
 // ClusterHeader carries the cluster's ID in an answer to /healthz.
 const ClusterHeader = "Atoll-Cluster"
 
-// FencingHeader comes with a volume's addresses if every server can be fenced as a gateway. A server of release 0.2.0
-// cannot: when it wakes, it forwards old writes to a writethrough volume, so its clients must not have gone on.
+// FencingHeader comes with a volume's addresses. Without it, clients of 0.5.0 never leave a silent gateway.
 const FencingHeader = "Atoll-Fencing"
 
 const (
@@ -43,20 +41,11 @@ type report struct {
 func (t *Transport) probe(ctx context.Context, a Address) report {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	health, _, err := t.fetch(ctx, a, http.MethodGet, "/healthz", "")
+	health, err := t.fetchHealth(ctx, a)
 	if err != nil {
 		return report{server: a, err: err}
 	}
 	id := health.Header.Get(ClusterHeader)
-	if id == "" { // Releases up to 0.2.0 tell it only in this call.
-		_, text, err := t.fetch(ctx, a, http.MethodPost, "/curve/v1/clusterid", "{}")
-		if err != nil {
-			return report{server: a, err: err}
-		}
-		var answer struct{ Cluster string }
-		_ = json.Unmarshal(text, &answer) // After an error, the ID is unknown.
-		id = answer.Cluster
-	}
 	configuredWithTLS := a.usesTLS() && slices.Contains(t.o.Servers, a)
 	behindProxy := id == "" && (a == t.o.Servers[0] || configuredWithTLS)
 	if !behindProxy && !t.o.Memory.adopt(id) {
@@ -65,20 +54,19 @@ func (t *Transport) probe(ctx context.Context, a Address) report {
 	return report{server: a, healthy: health.StatusCode < http.StatusInternalServerError}
 }
 
-// fetch makes a request without a credential, and returns its closed response and its body.
-func (t *Transport) fetch(ctx context.Context, a Address, method, path, body string) (*http.Response, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, a.URL+path, strings.NewReader(body))
+// fetchHealth asks for /healthz without a credential, and returns the closed response.
+func (t *Transport) fetchHealth(ctx context.Context, a Address) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.URL+"/healthz", nil)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	req.Header.Set("Content-Type", "application/json")
 	resp, err := t.direct[a.Socket].RoundTrip(req)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxProbeBytes))
-	return resp, text, err
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxProbeBytes))
+	return resp, err
 }
 
 // find returns the first server to prove healthy. Failing that, it returns the first that has answered at all, which

@@ -15,7 +15,7 @@ import (
 // ErrNotSent marks the failure of a request that no server has carried out.
 var ErrNotSent = errors.New("nothing was done")
 
-var errTokenRefused = errors.New("it refuses the token (release 0.2.0 accepts only its own)")
+var errTokenRefused = errors.New("it refuses the token")
 
 // originHeader is added to each response, and names the address that it came from.
 const originHeader = "Atoll-Origin"

@@ -65,9 +65,7 @@ func (m *mock) serve(name string, w http.ResponseWriter, r *http.Request) {
 	switch health := r.URL.Path == "/healthz"; {
 	case state == "hung", state == "cut" && !health:
 		<-r.Context().Done()
-	case health && (state == "old" || state == "oldForeign"):
-	case r.URL.Path == "/curve/v1/clusterid":
-		fmt.Fprintf(w, `{"cluster": %q}`, map[any]string{"old": "ou-rs", "oldForeign": "theirs"}[state])
+	case state == "unnamed": // It is not Atoll, or a proxy drops the header.
 	case state == "foreign":
 		w.Header().Set(ClusterHeader, "theirs")
 	case health:
@@ -124,9 +122,8 @@ func TestFailover(t *testing.T) {
 		want, asked string
 	}{
 		{"dead", 0, "/change", "done at b", "b"},
-		{"dead old", 0, "/change", "done at b", "b"},
 		{"dead dead dead", 0, "/change", "not sent", ""},
-		{"dead foreign oldForeign", 0, "/change", "not sent", ""},
+		{"dead foreign unnamed", 0, "/change", "not sent", ""},
 		{"foreign", freshFor, "/change", "done at b", "b"},
 		{"hung cut", freshFor, "/change", "done at c", "c"},
 		{"hung hung hung", freshFor, "/change", "not sent", ""},

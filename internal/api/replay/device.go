@@ -60,9 +60,9 @@ var ErrOvertaken = fmt.Errorf("the primary died with unflushed writes, and anoth
 
 // Options configure a device. Only Dial is required.
 type Options struct {
-	// Dial makes one attempt to connect. With unanswered, the last connection has left changes
-	// that may still take effect; Dial then succeeds only once they cannot any more (A3).
-	Dial func(ctx context.Context, unanswered bool) (Link, error)
+	// Dial makes one attempt to connect. It succeeds only once the changes of earlier connections
+	// cannot take effect any more (A3).
+	Dial func(ctx context.Context) (Link, error)
 	// Fatal is the error of Dial after which it is not called again.
 	Fatal error
 	// Timeout is how long a request waits (DefaultTimeout). Once the volume has been unreachable for that long,
@@ -104,7 +104,7 @@ type Device struct {
 func Open(ctx context.Context, o Options) (*Device, error) {
 	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	first, err := o.Dial(ctx, false)
+	first, err := o.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}

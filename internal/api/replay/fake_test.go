@@ -54,16 +54,14 @@ func (c *cluster) locked(fn func()) {
 	fn()
 }
 
-// dial fences earlier connections only when the caller asks for it.
-func (c *cluster) dial(_ context.Context, unanswered bool) (Link, error) {
+// dial fences earlier connections.
+func (c *cluster) dial(context.Context) (Link, error) {
 	c.Lock()
 	defer c.Unlock()
 	if c.refuse != nil {
 		return Link{}, c.refuse
 	}
-	if unanswered {
-		c.fence = c.dials
-	}
+	c.fence = c.dials
 	c.dials++
 	c.conn = &fakeConn{c: c, number: c.dials, epoch: c.epoch, size: int64(len(c.memory)), done: make(chan struct{})}
 	if c.rng.Float64() < c.older {

@@ -27,7 +27,6 @@ type link struct {
 	calls          sync.WaitGroup
 	sent, returned atomic.Uint64 // These fields count calls.
 	answered       atomic.Bool   // The volume has answered a call.
-	unanswered     atomic.Bool   // A change may still take effect.
 	ctx            context.Context
 	end            context.CancelCauseFunc
 	closed         chan struct{}
@@ -50,13 +49,7 @@ func (d *Device) newLink(conn Link, stall time.Duration) *link {
 	return l
 }
 
-func (l *link) send(ctx context.Context, c Change) error {
-	err := c.Send(ctx, l.Conn, l.Shared)
-	if err != nil && !final(err) {
-		l.unanswered.Store(true)
-	}
-	return err
-}
+func (l *link) send(ctx context.Context, c Change) error { return c.Send(ctx, l.Conn, l.Shared) }
 
 // finish notes the outcome of a call, and drops the connection if another might do better.
 func (d *Device) finish(l *link, err error) error {
@@ -111,10 +104,9 @@ func (d *Device) watch(l *link, stall time.Duration) {
 
 // reconnection is what keepConnected carries from one connection to the next.
 type reconnection struct {
-	epoch      atoll.Epoch // This epoch's primary had the effect of the whole log; 0 means unknown.
-	overtaken  bool        // Another client may have written since the writes in the log.
-	unanswered bool
-	stall      time.Duration
+	epoch     atoll.Epoch // This epoch's primary had the effect of the whole log; 0 means unknown.
+	overtaken bool        // Another client may have written since the writes in the log.
+	stall     time.Duration
 }
 
 // keepConnected replaces each connection that ends, starting with l.
@@ -134,7 +126,6 @@ func (d *Device) keepConnected(l *link) {
 func (r *reconnection) retire(l *link) {
 	<-l.closed
 	l.calls.Wait()
-	r.unanswered = l.unanswered.Load()
 	r.stall = min(2*r.stall, maxStallTime)
 	if l.answered.Load() || l.sent.Load() == 0 {
 		r.stall = stallTime
@@ -167,7 +158,7 @@ func (d *Device) reconnect(r *reconnection) *link {
 
 // connect makes a connection, brings the volume up to date (A2) and puts the connection to use.
 func (d *Device) connect(r *reconnection) (l *link, replayed int, err error) {
-	conn, err := d.o.Dial(d.life, r.unanswered)
+	conn, err := d.o.Dial(d.life)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -184,7 +184,7 @@ func (p *peer) identity(ctx context.Context) (id string, err error) {
 	err = p.try(ctx, func(c *api.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, callLimit)
 		defer cancel()
-		if _, err := c.Mirrors.ListMirrors(ctx, &atollv1.ListMirrorsRequest{}); err != nil { // as an administrator, at a release that has mirrors
+		if _, err := c.Mirrors.ListMirrors(ctx, &atollv1.ListMirrorsRequest{}); err != nil { // Only an administrator may call it.
 			return err
 		}
 		r, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
@@ -216,10 +216,6 @@ func (p *peer) side(ctx context.Context, m catalog.Mirror) (*atollv1.Mirror, err
 	}
 	if err != nil {
 		return nil, p.explainMissing(m, err)
-	}
-	if r.Mirrors[0].Revision == "" { // It does not list its snapshots either, so any comparison would be wrong.
-		return nil, api.WithHint(p.named(fmt.Errorf("its release is too old for this cluster's: %w", atoll.ErrVersion)),
-			"upgrade that cluster to "+catalog.MinLevelRelease+" or later")
 	}
 	return r.Mirrors[0], nil
 }

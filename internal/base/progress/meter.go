@@ -15,7 +15,6 @@ import (
 // Meter has the state of one piece of work.
 type Meter struct {
 	display Display // Only a client's meter has a display.
-	lenient bool
 
 	mu      sync.Mutex
 	report  Report
@@ -46,10 +45,9 @@ func WithMeter(ctx context.Context) context.Context {
 	return context.WithValue(ctx, meterKey{}, &Meter{})
 }
 
-// WithClient returns a context with a new meter for work that a server does. Its time runs only within Await. A
-// lenient meter does not time out before the first report on each request, since older servers send none.
-func WithClient(ctx context.Context, d Display, lenient bool) context.Context {
-	return context.WithValue(ctx, meterKey{}, &Meter{display: d, lenient: lenient, pauses: 1, report: Report{Delegated: true}})
+// WithClient returns a context with a new meter for work that a server does. Its time runs only within Await.
+func WithClient(ctx context.Context, d Display) context.Context {
+	return context.WithValue(ctx, meterKey{}, &Meter{display: d, pauses: 1})
 }
 
 func (m *Meter) update(change func(*Report)) {
@@ -58,7 +56,6 @@ func (m *Meter) update(change func(*Report)) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.report.Delegated = false
 	change(&m.report)
 	m.changes++
 	m.last = time.Now()
@@ -88,25 +85,9 @@ func (m *Meter) Found(problem string) {
 	})
 }
 
-// Delegate notes that the work is about to be passed to a server. That is no progress.
-func (m *Meter) Delegate() { m.setDelegated(true) }
-
-func (m *Meter) setDelegated(delegated bool) {
-	if m == nil {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.report.Delegated != delegated {
-		m.report.Delegated = delegated
-		m.changes++
-	}
-}
-
 // Relay takes over the report of a server that does the work. A report without a position is no progress.
 func (m *Meter) Relay(from Report) {
 	if from.Step == "" && from.Unit == "" {
-		m.setDelegated(from.Delegated)
 		return
 	}
 	m.update(func(r *Report) { *r = from })

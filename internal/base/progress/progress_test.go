@@ -9,11 +9,6 @@ import (
 	"time"
 )
 
-type noDisplay struct{}
-
-func (noDisplay) Show(Report) {}
-func (noDisplay) Hide()       {}
-
 func TestTimeoutRunsFromLastProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := WithTimeout(t.Context(), time.Minute)
@@ -55,23 +50,6 @@ func TestUnmeteredWorkCountsAsProgress(t *testing.T) {
 	})
 }
 
-func TestLenientClientWaitsForFirstReport(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := WithTimeout(WithClient(t.Context(), noDisplay{}, true), time.Minute)
-		defer cancel()
-		defer From(ctx).Await()()
-		time.Sleep(time.Hour)
-		if ctx.Err() != nil || Timeout(ctx) != 0 {
-			t.Fatalf("a server without reports gets %v: %v", Timeout(ctx), ctx.Err())
-		}
-		From(ctx).Relay(Report{Step: "reading"})
-		time.Sleep(time.Minute + time.Second)
-		if ctx.Err() == nil {
-			t.Error("a server that has stopped reporting is still awaited")
-		}
-	})
-}
-
 func TestDetachedWorkHasNoTimeout(t *testing.T) {
 	ctx, cancel := WithTimeout(t.Context(), time.Hour)
 	defer cancel()
@@ -88,7 +66,7 @@ func TestReport(t *testing.T) {
 	for _, problem := range []string{"a\r\n&", "a\r\n&", strings.Repeat("b", 1000), "c", "d"} {
 		m.Found(problem)
 	}
-	want := Report{"reading data", Bytes, 1 << 20, 4 << 20, []string{"a\r\n&", strings.Repeat("b", maxProblemBytes), "c"}, false}
+	want := Report{"reading data", Bytes, 1 << 20, 4 << 20, []string{"a\r\n&", strings.Repeat("b", maxProblemBytes), "c"}}
 	if got := Parse(m.Report().Encode()); !reflect.DeepEqual(got, want) || got.String() != "reading data: 1 MiB of 4 MiB" {
 		t.Errorf("%s: %#v", got, got)
 	}

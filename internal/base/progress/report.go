@@ -35,7 +35,6 @@ type Report struct {
 	Unit        Unit
 	Done, Total int64
 	Problems    []string
-	Delegated   bool // The work waits for a server that has not reported yet. Older servers never do.
 }
 
 // String describes the position, as in "verifying replicas: 3 of 40 segments". It is empty for the zero Report.
@@ -56,20 +55,16 @@ func (r Report) String() string {
 
 // Encode returns the report in the form of a URL's query.
 func (r Report) Encode() string {
-	fields := url.Values{
+	return url.Values{
 		"step": {r.Step}, "unit": {string(r.Unit)}, "problem": r.Problems,
 		"done": {strconv.FormatInt(r.Done, 10)}, "total": {strconv.FormatInt(r.Total, 10)},
-	}
-	if r.Delegated {
-		fields.Set("delegated", "1")
-	}
-	return fields.Encode()
+	}.Encode()
 }
 
 // Parse is the inverse of Encode. A malformed field stays empty.
 func Parse(text string) Report {
 	fields, _ := url.ParseQuery(text)
-	r := Report{Step: fields.Get("step"), Unit: Unit(fields.Get("unit")), Problems: fields["problem"], Delegated: fields.Has("delegated")}
+	r := Report{Step: fields.Get("step"), Unit: Unit(fields.Get("unit")), Problems: fields["problem"]}
 	r.Done, _ = strconv.ParseInt(fields.Get("done"), 10, 64)
 	r.Total, _ = strconv.ParseInt(fields.Get("total"), 10, 64)
 	return r

@@ -47,7 +47,7 @@ func WithTimeout(parent context.Context, limit time.Duration) (context.Context, 
 func Timeout(ctx context.Context) time.Duration {
 	c, _ := ctx.Value(timeoutKey{}).(*timeoutContext)
 	deadline, _ := ctx.Deadline()
-	if c == nil || From(ctx).lenient || !deadline.Equal(c.deadline) { // Values outlive context.WithoutCancel.
+	if c == nil || !deadline.Equal(c.deadline) { // Values outlive context.WithoutCancel.
 		return 0
 	}
 	return c.limit
@@ -56,7 +56,7 @@ func Timeout(ctx context.Context) time.Duration {
 func (m *Meter) timeLeft(limit time.Duration) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.pauses > 0 || m.lenient && m.report.Delegated {
+	if m.pauses > 0 {
 		return limit
 	}
 	return limit - time.Since(m.last)

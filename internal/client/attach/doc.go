@@ -5,6 +5,5 @@
 //
 // Each attempt to connect has a higher generation. The primary ends the attachment's earlier
 // connection before it admits the next, so the device may change gateways while writes are
-// unanswered. A server of the first release knows neither records nor generations: the device
-// then stays with the gateway that has its unanswered writes.
+// unanswered.
 package attach

@@ -59,10 +59,7 @@ type Volume struct {
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 
-	// Only connect and its callers change these fields, and they never run concurrently.
-	attachment nbd.Attachment
-	last       string // last is the gateway of the last connection.
-	lastFenced bool   // The primary knew the last connection's generation.
+	attachment nbd.Attachment // Only connect and its callers change it, and they never run concurrently.
 }
 
 // Open records a writable attachment and connects. It returns ErrBusy if the volume has another attachment and either
@@ -94,7 +91,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 }
 
 // ID returns the id under which the volume's record lists the attachment. It is empty for a
-// read-only one, and if the primary is too old to record it.
+// read-only one.
 func (v *Volume) ID() string {
 	if !v.attachment.Recorded {
 		return ""
@@ -124,9 +121,6 @@ func (v *Volume) record(ctx context.Context) error {
 	_, err := v.api.Load().Volumes.AttachVolume(ctx, &atollv1.AttachVolumeRequest{
 		Name: v.o.Volume.Name, Id: v.attachment.ID.String(), Host: v.o.Host, Slot: v.o.Slot, Exclusive: v.o.Exclusive, Force: v.o.Force,
 	})
-	if errors.Is(err, atoll.ErrUnsupported) {
-		return nil
-	}
 	v.attachment.Recorded = err == nil
 	if err != nil && !errors.Is(err, atoll.ErrBusy) { // The call may have succeeded and lost its reply.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
@@ -146,12 +140,12 @@ func (v *Volume) release() error {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
 	v.attachment.Release = true
-	c, err := v.connect(ctx, false)
+	c, err := v.connect(ctx)
 	if errors.Is(err, nbd.ErrDetached) {
 		return nil
 	}
 	if err == nil {
-		_ = c.Close() // A 0.1.0 server has treated the request as a normal connection.
+		_ = c.Close() // The gateway has not confirmed the release, so the API must.
 	}
 	_, err = v.api.Load().Volumes.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: v.o.Volume.Name, Id: v.ID()})
 	if err != nil {
@@ -162,8 +156,8 @@ func (v *Volume) release() error {
 }
 
 // dial implements replay.Options.Dial.
-func (v *Volume) dial(ctx context.Context, unanswered bool) (replay.Link, error) {
-	c, err := v.connect(ctx, unanswered)
+func (v *Volume) dial(ctx context.Context) (replay.Link, error) {
+	c, err := v.connect(ctx)
 	if err != nil {
 		v.gateways.expire()
 		return replay.Link{}, err
@@ -174,22 +168,13 @@ func (v *Volume) dial(ctx context.Context, unanswered bool) (replay.Link, error)
 	}, nil
 }
 
-// connect tries each gateway once. With unanswered writes, it accepts only the gateway that has them, or a primary
-// that can fence them because it knows the generations of both connections.
-func (v *Volume) connect(ctx context.Context, unanswered bool) (*nbd.Client, error) {
+// connect tries each gateway once.
+func (v *Volume) connect(ctx context.Context) (*nbd.Client, error) {
 	var errs []error
 	for _, addr := range v.gateways.inOrder() {
-		mustFence := unanswered && addr.Addr != v.last
-		if mustFence && !v.lastFenced {
-			continue
-		}
 		c, err := v.connectTo(ctx, addr)
-		if err == nil && mustFence && !fences(c) {
-			err = errors.Join(fmt.Errorf("gateway %s cannot fence the last connection: %w", addr.Addr, atoll.ErrUnsupported), c.Close())
-		}
 		switch {
 		case err == nil:
-			v.last, v.lastFenced = addr.Addr, fences(c)
 			v.gateways.use(addr)
 			return c, nil
 		case errors.Is(err, nbd.ErrDetached):
@@ -206,11 +191,6 @@ func (v *Volume) connect(ctx context.Context, unanswered bool) (*nbd.Client, err
 	return nil, fmt.Errorf("open volume %s: %w", v.o.Volume.Name, errors.Join(errs...))
 }
 
-func fences(c *nbd.Client) bool {
-	epochs, _ := c.Attached()
-	return epochs.Primary != 0
-}
-
 func (v *Volume) connectTo(ctx context.Context, addr nbd.Address) (*nbd.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -219,23 +199,9 @@ func (v *Volume) connectTo(ctx context.Context, addr nbd.Address) (*nbd.Client, 
 		export += "@" + strconv.FormatUint(v.o.Version, 10)
 	}
 	v.attachment.Generation++
-	c, err := nbd.Dial(ctx, addr.Beside(export).String(), nbd.DialOptions{
+	return nbd.Dial(ctx, addr.Beside(export).String(), nbd.DialOptions{
 		TLS: v.api.Load().TLS(), Attachment: &v.attachment, GreetTimeout: greetTimeout, DialContext: dialAbortive,
 	})
-	if err != nil {
-		return nil, err
-	}
-	_, known := c.Attached()
-	if !known && v.attachment.Recorded { // This gateway would let a fenced device write.
-		return nil, errors.Join(fmt.Errorf("gateway %s runs release 0.1.0: %w", addr.Addr, atoll.ErrUnsupported), c.Close())
-	}
-	// An older gateway has opened the volume by its name, which may belong to another volume by now.
-	if !known && v.last != "" {
-		if _, err := v.describe(ctx); err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-	}
-	return c, nil
 }
 
 // describe asks the API for the volume.

@@ -30,7 +30,7 @@ func (a *App) bucketCreate() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				v, err := c.Volumes.CreateVolume(ctx, &req)
 				if err != nil {
-					return bucketsNeedNewerServer(err)
+					return err
 				}
 				return a.Show(v, func() { fmt.Fprintf(a.Out, "bucket %s created\n", v.Name) })
 			})
@@ -45,8 +45,7 @@ func (a *App) bucketEnable() *cobra.Command {
 		Use:   "enable NAME",
 		Short: "Serve an existing file system as a bucket",
 		Long: `Serve an existing file system as a bucket. At its first S3 request it gets an
-index of names in byte order, in the background. From then on, releases without
-S3 cannot open it or its later versions.
+index of names in byte order, in the background.
 
 The bucket is private, also if it was public when it was last served.`,
 		Args: exactArgs(1, "a file system"),
@@ -102,18 +101,10 @@ func (a *App) setBucket(cmd *cobra.Command, name, value, done string) error {
 		}
 		r, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{api.BucketProperty: value}})
 		if err != nil {
-			return bucketsNeedNewerServer(err)
+			return err
 		}
 		return a.Show(r, func() { fmt.Fprintf(a.Out, done, name) })
 	})
-}
-
-// bucketsNeedNewerServer explains how a release without S3 refuses the property of buckets.
-func bucketsNeedNewerServer(err error) error {
-	if strings.Contains(err.Error(), fmt.Sprintf("%q is reserved", api.BucketProperty)) {
-		return api.WithHint(fmt.Errorf("buckets: %w", atoll.ErrUnsupported), api.HintOlderServer)
-	}
-	return err
 }
 
 func (a *App) bucketList() *cobra.Command {

@@ -50,7 +50,7 @@ nodes did not respond, or a repair has to wait.`,
 
 // checkMedium checks one medium. If that does not finish, it prints the first damage found so far on standard error.
 func (a *App) checkMedium(ctx context.Context, c *api.Client, name string, req *atollv1.CheckVolumeRequest) (r *atollv1.CheckVolumeResponse, err error) {
-	err = a.Long(ctx, name, func(ctx context.Context) error {
+	err = a.Long(ctx, c, name, func(ctx context.Context) error {
 		if r, err = c.Volumes.CheckVolume(ctx, req); err != nil && a.Output == "table" {
 			for _, problem := range progress.From(ctx).Report().Problems {
 				fmt.Fprintf(a.Err, "%-10s  %s: %s\n", "damaged", name, client.Printable(problem))

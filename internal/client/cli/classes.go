@@ -68,19 +68,6 @@ func (o optionalDuration) Set(text string) error {
 	return err
 }
 
-// noteIgnoredClass warns if a server has not applied a class that it was asked for.
-func (a *App) noteIgnoredClass(asked, got string) {
-	if asked != "" && !atoll.NoClass(asked) && asked != got {
-		fmt.Fprintf(a.Err, "warning: the server runs an older release, and ignored the class %s\n", client.Printable(asked))
-	}
-}
-
-// noteIgnoredClasses is noteIgnoredClass for both classes of a medium.
-func (a *App) noteIgnoredClasses(class, cold string, got *atollv1.Volume) {
-	a.noteIgnoredClass(class, got.DiskClass)
-	a.noteIgnoredClass(cold, got.ColdClass)
-}
-
 // classesText returns what follows a medium's redundancy in a summary.
 func classesText(v *atollv1.Volume) (text string) {
 	if v.DiskClass != "" {

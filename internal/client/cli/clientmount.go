@@ -190,17 +190,13 @@ func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRe
 		conn, err = c.Switch(ctx, address, files.NodeMountProtocol)
 		return conn, nil, err
 	}
-	var denied error
 	if os.Getuid() == 0 {
-		if conn, denied = c.Switch(ctx, address, files.MountProtocol); !errors.Is(denied, atoll.ErrDenied) {
-			return conn, nil, denied
+		if conn, err = c.Switch(ctx, address, files.MountProtocol); !errors.Is(err, atoll.ErrDenied) {
+			return conn, nil, err
 		}
 	}
 	guest = &fuse.RemoteUser{UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
 	conn, err = c.Switch(ctx, fmt.Sprintf("%s?uid=%d&gid=%d", address, guest.UID, guest.GID), files.UserMountProtocol)
-	if denied != nil && errors.Is(err, atoll.ErrUnsupported) { // an older server, which wants root's token
-		err = denied
-	}
 	return conn, guest, err
 }
 

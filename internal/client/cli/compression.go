@@ -30,13 +30,6 @@ func (o optionalBool) Set(text string) error {
 	return err
 }
 
-// noteIgnoredCompression warns if a server has not turned compression on.
-func (a *App) noteIgnoredCompression(asked bool, got *atollv1.Volume) {
-	if asked && !got.Compress {
-		fmt.Fprintln(a.Err, "warning: the server runs an older release, and ignored --compress")
-	}
-}
-
 // estimateCompression carries out "volume set --compress --dry-run".
 func (a *App) estimateCompression(cmd *cobra.Command, name string, req *atollv1.SetSettingsRequest) error {
 	if !proto.Equal(req, &atollv1.SetSettingsRequest{Compress: new(true)}) {

@@ -195,9 +195,6 @@ type transferConn struct {
 
 func switchTransfer(ctx context.Context, c *api.Client, q dbtransfer.Request, protocol string) (transferConn, error) {
 	nc, err := c.Switch(ctx, q.Address(), protocol)
-	if err != nil && api.KindName(err) == "INTERNAL" && strings.HasPrefix(err.Error(), "404") {
-		err = api.WithHint(fmt.Errorf("the server cannot import or export databases: %w", atoll.ErrUnsupported), "upgrade all servers")
-	}
 	return transferConn{dbtransfer.NewConn(nc, 0), nc}, err
 }
 

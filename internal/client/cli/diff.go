@@ -193,7 +193,7 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 		number := strconv.FormatUint(v.Number, 10)
 		if only == nil || only == v {
 			used := v.GetChangedBytes()
-			if v.ChangedBytes == nil { // Older servers never count.
+			if v.ChangedBytes == nil { // The server counts only for a whole medium.
 				used, err = changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before, AnyKind: true})
 			}
 			if err != nil {

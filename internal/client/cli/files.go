@@ -134,22 +134,25 @@ func forPaths(c *cobra.Command, run func(*cobra.Command, []fileSpec) error) {
 
 // each calls fn for every path that the specs mean, patterns expanded.
 func (a *App) eachFile(cmd *cobra.Command, specs []fileSpec, fn func(ctx context.Context, t *files.Tree, s fileSpec) error) error {
-	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		for _, s := range specs {
-			t := files.At(c.Do, s.name)
-			found, err := t.Glob(ctx, s.path)
-			if err != nil {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return eachMatch(ctx, c, specs, fn) })
+}
+
+// eachMatch is eachFile for a caller that has a client.
+func eachMatch(ctx context.Context, c *api.Client, specs []fileSpec, fn func(ctx context.Context, t *files.Tree, s fileSpec) error) error {
+	for _, s := range specs {
+		t := files.At(c.Do, s.name)
+		found, err := t.Glob(ctx, s.path)
+		if err != nil {
+			return err
+		}
+		for _, p := range found {
+			s.path = p
+			if err := fn(ctx, t, s); err != nil {
 				return err
 			}
-			for _, p := range found {
-				s.path = p
-				if err := fn(ctx, t, s); err != nil {
-					return err
-				}
-			}
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func (a *App) listFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error {
@@ -319,11 +322,13 @@ func (a *App) showFileUsage(cmd *cobra.Command, specs []fileSpec) error {
 		files.Usage
 	}
 	var all []line
-	err := a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
-		return a.Long(ctx, s.String(), func(ctx context.Context) error {
-			u, err := t.Usage(ctx, s.path)
-			all = append(all, line{s.String(), u})
-			return err
+	err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		return eachMatch(ctx, c, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
+			return a.Long(ctx, c, s.String(), func(ctx context.Context) error {
+				u, err := t.Usage(ctx, s.path)
+				all = append(all, line{s.String(), u})
+				return err
+			})
 		})
 	})
 	if err != nil {

@@ -31,7 +31,7 @@ type cutOffServer struct{ fakeServer }
 
 func (*cutOffServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	servers := []*atollv1.Process{{Host: "h1", Answering: true, Reachable: proto.Bool(true)}, {Host: "h2", Reachable: proto.Bool(false)}, {Host: "h3"}}
-	return &atollv1.GetStatusResponse{Health: "critical", Stale: true, ServersTotal: 3, Processes: servers, Problems: []*atollv1.Problem{{
+	return &atollv1.GetStatusResponse{Health: "critical", Stale: true, ServersTotal: 3, Processes: servers, Causes: []*atollv1.Problem{{
 		Severity: "critical", Text: strings.Repeat("no quorum ", 12), Fix: strings.Repeat("word ", 13) + `"atoll cluster restore"`,
 	}}}, nil
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
-// unhealthy reports whether a medium's health needs to be shown. An older server sends none.
+// unhealthy reports whether a medium's health needs to be shown. Directories have none.
 func unhealthy(health string) bool { return health != "" && health != "healthy" }
 
 // withHealth adds a last column to a table with one row for each medium, unless all are healthy.

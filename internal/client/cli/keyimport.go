@@ -15,7 +15,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/textfile"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
@@ -43,10 +42,6 @@ func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest,
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.S3.CreateAccessKey(ctx, req)
-		if err == nil && r.Key.Id != req.ImportId { // An older server has made a new key.
-			_, err = c.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: r.Key.Id})
-			err = api.WithHint(errors.Join(fmt.Errorf("import an access key: %w", atoll.ErrUnsupported), err), api.HintOlderServer)
-		}
 		if err != nil {
 			return err
 		}

@@ -104,9 +104,6 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 				if err != nil {
 					return err
 				}
-				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, r)
-				a.noteIgnoredCompression(req.Compress, r)
-				a.noteIgnoredMinimum(req.MinReplicas, r)
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "%s: %s, %s%s\n", r.Name, k.name, redundancy(r), spaced(first(r.Urls)))
 				})

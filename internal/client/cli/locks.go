@@ -72,15 +72,7 @@ func (a *App) lock(ctx context.Context, c *api.Client, s Spec, end time.Time) er
 	if err != nil {
 		return a.DidYouMean(ctx, c, s.String(), err)
 	}
-	if v.LockedUntil == nil && time.Now().Before(end) {
-		return errOlderServer(s.String() + " is not locked")
-	}
 	return a.Show(v, func() { fmt.Fprintf(a.Out, "%s@%s  %s\n", v.Medium, versionName(v), lockText(v.LockedUntil)) })
-}
-
-// errOlderServer is for a server that has ignored a field of a request.
-func errOlderServer(outcome string) error {
-	return api.WithHint(fmt.Errorf("%s, because the server is older than 0.5.0: %w", outcome, atoll.ErrUnsupported), "upgrade all servers")
 }
 
 // lockText is empty if no lock holds.

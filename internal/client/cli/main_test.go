@@ -112,13 +112,14 @@ func (f *fakeServer) SetNode(_ context.Context, r *atollv1.SetNodeRequest) (*ato
 func (f *fakeServer) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
 	return &atollv1.ListNodesResponse{Nodes: []*atollv1.Node{
 		{Id: 2, Condition: "down", Address: "10.0.0.2:7401", TotalBytes: 1 << 40, FreeBytes: 1 << 39, Segments: 12345, Errors: 77},
-		{Id: 1, Up: true, Condition: "read-only", Path: "/mnt/a", TotalBytes: 1 << 40, FreeBytes: 1 << 40, AppendP99: durationpb.New(1234567 * time.Nanosecond)},
+		{Id: 1, Up: true, Condition: "read-only", Directory: "/mnt/a", TotalBytes: 1 << 40, FreeBytes: 1 << 40, AppendP99: durationpb.New(1234567 * time.Nanosecond)},
 	}}, nil
 }
 
 func (f *fakeServer) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
 	return &atollv1.GetStatusResponse{
-		ClusterId: strings.Repeat("ab", 16), Health: "degraded", Reasons: []string{"node 2 (b) is down"}, Version: "v1", NodesUp: 1, NodesTotal: 2, Volumes: 1,
+		ClusterId: strings.Repeat("ab", 16), Health: "degraded", Causes: []*atollv1.Problem{{Text: "node 2 (b) is down"}}, Version: "v1", NodesUp: 1, NodesTotal: 2, Volumes: 1,
+		Durability: "nothing is lost", Availability: "all media work",
 		RawTotalBytes: 30 << 30, RawFreeBytes: 15 << 30, UsableTotalBytes: 10 << 30, UsableFreeBytes: 5 << 30,
 		Processes: []*atollv1.Process{{Host: "host-a", Pid: 4711, Roles: []string{"controller", "node", "gateway"}, Api: "127.0.0.1:7400", Nbd: "127.0.0.1:10809", Started: timestamppb.Now(), Answering: true}},
 		Now:       timestamppb.Now(),

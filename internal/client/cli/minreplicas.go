@@ -12,13 +12,6 @@ func addMinReplicasFlag(cmd *cobra.Command, to *int32) {
 	cmd.Flags().Int32Var(to, "min-replicas", 0, "writes wait while fewer replicas than this can be written (0: as the cluster's min-replicas)")
 }
 
-// noteIgnoredMinimum warns if a server has not applied the minimum that it was asked for.
-func (a *App) noteIgnoredMinimum(asked int32, got *atollv1.Volume) {
-	if asked != 0 && asked != got.MinReplicas {
-		fmt.Fprintln(a.Err, "warning: the server runs an older release, and ignored --min-replicas")
-	}
-}
-
 // minimumText returns what follows a medium's redundancy in a summary.
 func minimumText(v *atollv1.Volume) string {
 	switch {

@@ -117,7 +117,6 @@ be unmounted.`,
 				if err != nil {
 					return err
 				}
-				a.noteIgnoredClass(class, r.DiskClass)
 				return a.Show(r, func() { fmt.Fprintf(a.Out, "node %d in %s\n", r.Id, r.Path) })
 			})
 		},
@@ -161,7 +160,7 @@ func (a *App) reviewReplacement(cmd *cobra.Command, id uint32, path string, yes 
 		r, err = c.Cluster.ListReplacementWarnings(ctx, &atollv1.ListReplacementWarningsRequest{Id: id, Path: path})
 		return err
 	})
-	if errors.Is(err, atoll.ErrUnsupported) || errors.Is(err, atoll.ErrNotExist) { // The server is older, or addReplacement refuses.
+	if errors.Is(err, atoll.ErrNotExist) { // addReplacement refuses it with a hint.
 		return true, nil
 	}
 	if err != nil {
@@ -215,8 +214,6 @@ func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait, remove bool) 
 		return err
 	case wait:
 		return a.awaitDrain(cmd.Context(), fmt.Sprint("node ", n.Id), []uint32{n.Id}, remove)
-	case remove && !n.Remove && n.State != "removed":
-		a.Hint("this server runs an older release, so remove the node yourself once it is drained")
 	}
 	a.Hint("node %d is draining; \"atoll node ls\" shows the progress", n.Id)
 	return nil
@@ -244,7 +241,7 @@ func (a *App) awaitDrain(ctx context.Context, what string, ids []uint32, remove 
 		if !remove {
 			return nil
 		}
-		for _, id := range ids { // The leader may not have done so yet, or run an older release.
+		for _, id := range ids { // The leader may not have done so yet.
 			if _, err := c.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "removed"}); err != nil {
 				return err
 			}

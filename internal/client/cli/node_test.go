@@ -86,14 +86,14 @@ func TestRemoveLostNodeAsks(t *testing.T) {
 	}
 }
 
-// deadlineServer notes whether a removal may go without progress for more than an hour.
+// deadlineServer notes whether a removal may go without progress for more than a minute.
 type deadlineServer struct {
 	fakeServer
 	long atomic.Bool
 }
 
 func (s *deadlineServer) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
-	s.long.Store(progress.Timeout(ctx) > time.Hour)
+	s.long.Store(progress.Timeout(ctx) > time.Minute)
 	return &atollv1.Node{Id: r.Id}, nil
 }
 

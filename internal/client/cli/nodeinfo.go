@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -53,7 +52,7 @@ func (a *App) printNode(n *atollv1.Node) {
 	a.lineIf("rack", n.Rack)
 	a.lineIf("class", n.DiskClass)
 	a.lineIf("address", n.Address)
-	a.lineIf("path", cmp.Or(n.Directory, n.Path))
+	a.lineIf("path", n.Directory)
 	a.lineIf("disk", n.Disk)
 	if n.TotalBytes > 0 { // a node that is down reports nothing
 		a.line("space", "%s of %s free", a.Size(n.FreeBytes), a.Size(n.TotalBytes))

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -141,7 +140,7 @@ and shows the store as it was.`,
 				if err != nil {
 					return err
 				}
-				r.AsOf, r.ReadOnly = timestamppb.New(t), true // An older server must not set up a store.
+				r.AsOf, r.ReadOnly = timestamppb.New(t), true
 			}
 			paths := []*string{&r.KeyFile, &r.CredentialsFile, &r.CaFile}
 			if strings.HasPrefix(r.Address, ".") {
@@ -157,20 +156,8 @@ and shows the store as it was.`,
 				}
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				if existing {
-					if err := checkExistingSupported(ctx, c); err != nil {
-						return err
-					}
-				}
 				req := &atollv1.AddRemoteRequest{Remote: r, Existing: existing}
-				add := func(ctx context.Context, q *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
-					added, err := c.Remotes.AddRemote(ctx, q)
-					if err == nil && r.AsOf != nil && added.AsOf == nil {
-						return nil, errOlderServer("the remote is added, but shows the present")
-					}
-					return added, err
-				}
-				return showReply(ctx, a, add, req, func(added *atollv1.Remote) {
+				return showReply(ctx, a, c.Remotes.AddRemote, req, func(added *atollv1.Remote) {
 					fmt.Fprintf(a.Out, "added remote %s (%s)\n", r.Name, a.remoteTraits(added))
 					a.printStore(added)
 					if r.KeyFile != "" && !r.ReadOnly {
@@ -399,14 +386,4 @@ func (a *App) remoteRemove() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "also end the schedules and tasks that use it")
 	return cmd
-}
-
-// checkExistingSupported refuses --existing at an older server, which would ignore it and create a
-// store. Such a server knows no rules either.
-func checkExistingSupported(ctx context.Context, c *api.Client) error {
-	_, err := c.Remotes.ListRemoteRules(ctx, &atollv1.ListRemoteRulesRequest{})
-	if errors.Is(err, atoll.ErrUnsupported) {
-		return fmt.Errorf("--existing needs a newer server: %w", atoll.ErrUnsupported)
-	}
-	return err
 }

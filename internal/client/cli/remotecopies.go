@@ -107,7 +107,7 @@ media that come later.`,
 				}
 				out := &atollv1.ListRemotesResponse{}
 				for _, q := range change.Schedules {
-					failure = a.Long(ctx, "", func(ctx context.Context) error {
+					failure = a.Long(ctx, c, "", func(ctx context.Context) error {
 						r, err := c.Remotes.SetRemoteSchedule(ctx, q)
 						if err == nil {
 							out.Media = append(out.Media, r)
@@ -275,10 +275,6 @@ to resume.`,
 				q.At = timestamppb.New(t)
 			}
 			return a.runRemoteTasks(cmd, func(ctx context.Context, c *api.Client) (*atollv1.RemoteTasks, error) {
-				if err := checkFromSupported(ctx, c, q); err != nil {
-					return nil, err
-				}
-				q.All = q.All && !q.Live // An older server then refuses, where it would ignore Live.
 				return c.Remotes.RestoreFromRemote(ctx, q)
 			})
 		},
@@ -296,21 +292,6 @@ to resume.`,
 	f.StringVar(&q.Redundancy, "redundancy", "", "replicas=N or ec=K+M; default: as the original")
 	taskFlags(cmd, &q.Rate)
 	return cmd
-}
-
-// checkFromSupported refuses --from and --versions at an older server, which would ignore them.
-// Such a server lists copies without their current names.
-func checkFromSupported(ctx context.Context, c *api.Client, q *atollv1.RestoreFromRemoteRequest) error {
-	if q.Cluster == "" && !q.Versions {
-		return nil
-	}
-	list, err := c.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: q.Remote})
-	for _, listed := range list.GetCopies() {
-		if listed.Name != "" && listed.CurrentName == "" {
-			return fmt.Errorf("--from and --versions need a newer server: %w", atoll.ErrUnsupported)
-		}
-	}
-	return err
 }
 
 func (a *App) remoteForget() *cobra.Command {

@@ -64,7 +64,7 @@ func applyScrub(ctx context.Context, c *api.Client, q *atollv1.SetRemoteScrubReq
 	}
 	for _, r := range list.Remotes {
 		if r.Name == q.Name && r.Scrub == nil {
-			return nil, fmt.Errorf("remote %q is not a store, or the server is too old for scrubs: %w", q.Name, atoll.ErrInvalid)
+			return nil, fmt.Errorf("remote %q is not a store: %w", q.Name, atoll.ErrInvalid)
 		} else if r.Name == q.Name {
 			return r.Scrub, nil
 		}

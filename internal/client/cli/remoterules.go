@@ -135,14 +135,7 @@ func (a *App) setRule(ctx context.Context, c *api.Client, q *atollv1.SetRemoteRu
 	if flags.dryRun {
 		return a.showExpiring(ctx, c, &atollv1.ListExpiringCopiesRequest{Rule: q})
 	}
-	set := func(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
-		r, err := c.Remotes.SetRemoteRule(ctx, q)
-		if err == nil && q.Lock != nil && r.Rule.GetLock() == nil {
-			return nil, errOlderServer("the rule is set, but locks nothing")
-		}
-		return r, err
-	}
-	return showReply(ctx, a, set, q, func(r *atollv1.SetRemoteRuleResponse) {
+	return showReply(ctx, a, c.Remotes.SetRemoteRule, q, func(r *atollv1.SetRemoteRuleResponse) {
 		a.printRule(r.Rule)
 		for _, note := range r.Notes {
 			a.Wrapped("  - ", note)

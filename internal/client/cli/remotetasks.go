@@ -60,7 +60,7 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 
 // omittedError reports what a restore has left out.
 func omittedError(r *atollv1.RemoteTasks) error {
-	cause := cmp.Or(api.KindByName(r.OmittedCode), atoll.ErrCorrupt) // Older servers name no cause.
+	cause := cmp.Or(api.KindByName(r.OmittedCode), atoll.ErrCorrupt) // An internal error has no kind.
 	if r.Omitted == 0 {
 		return fmt.Errorf("not all users, access keys, settings, directories and rules could be restored: %w", cause)
 	}

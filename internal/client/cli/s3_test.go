@@ -13,7 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
 func TestBucketListHasOnlyWhatS3Serves(t *testing.T) {
@@ -38,14 +37,9 @@ func (s *refusingServer) CreateVolume(context.Context, *atollv1.CreateVolumeRequ
 	return nil, s.err
 }
 
-// The advice to upgrade a server is for one that has no S3, not for a cluster that awaits "atoll cluster finalize".
-func TestS3DuringUpgrade(t *testing.T) {
-	serveFake(t, &refusingServer{err: fmt.Errorf(`property "atoll.bucket" is reserved for the server: %w`, atoll.ErrInvalid)})
-	if code, _, text := run(t, "s3", "bucket", "create", "photos"); code == 0 || !strings.Contains(text, "older release") {
-		t.Errorf("at a server of 0.2.0, exit code %d: %s", code, text)
-	}
-	unfinalized := (&catalog.State{}).RequireLevel(catalog.LevelS3, "S3", atoll.ErrUnsupported)
-	serveFake(t, &refusingServer{err: unfinalized})
+// The advice to upgrade is for a server that lacks a call, not for one that refuses it.
+func TestAdviceToUpgrade(t *testing.T) {
+	serveFake(t, &refusingServer{err: fmt.Errorf("not at this format level: %w", atoll.ErrUnsupported)})
 	_, _, text := run(t, "s3", "bucket", "create", "photos")
 	if !strings.Contains(text, "format level") || strings.Contains(text, api.HintOlderServer) {
 		t.Errorf("before the upgrade is finalized: %s", text)

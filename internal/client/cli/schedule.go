@@ -78,11 +78,7 @@ func applySchedule(ctx context.Context, c *api.Client, req *atollv1.SetScheduleR
 	} else if rules[0] != "none" {
 		req.Schedule = rules[0]
 	}
-	r, err := c.Versions.SetSchedule(ctx, req)
-	if err == nil && (req.Lock.AsDuration() > 0 && r.Lock == nil || req.GetSkipUnchanged() && !r.SkipUnchanged) {
-		err = errOlderServer("the schedule is set, but neither locks nor skips")
-	}
-	return r, err
+	return c.Versions.SetSchedule(ctx, req)
 }
 
 func scheduleOf(v *atollv1.Volume) *atollv1.SetScheduleResponse {

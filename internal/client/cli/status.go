@@ -60,22 +60,13 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	}
 	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, media)
 	a.printProblems(s)
-	if s.Durability != "" { // An older server sends neither.
-		a.Wrapped("data       ", s.Durability)
-		a.Wrapped("service    ", s.Availability)
-	}
+	a.Wrapped("data       ", s.Durability)
+	a.Wrapped("service    ", s.Availability)
 	a.Wrapped("usable     ", a.usableText(s))
-	if taken := s.RawUsedBytes + s.RawReservedBytes + s.RawReclaimableBytes; taken > 0 {
-		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawTotalBytes-taken), a.Size(s.RawTotalBytes))
-		if s.Durability != "" {
-			fmt.Fprintf(a.Out, "           %s used by media, %s by other files\n", a.Size(s.RawUsedBytes-s.RawOtherBytes), a.Size(s.RawOtherBytes))
-		} else {
-			fmt.Fprintf(a.Out, "           %s used, including other files on the same disks\n", a.Size(s.RawUsedBytes))
-		}
-		fmt.Fprintf(a.Out, "           %s reserved, %s reclaimable\n", a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
-	} else { // an older server does not tell these apart
-		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
-	}
+	free := s.RawTotalBytes - s.RawUsedBytes - s.RawReservedBytes - s.RawReclaimableBytes
+	fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(free), a.Size(s.RawTotalBytes))
+	fmt.Fprintf(a.Out, "           %s used by media, %s by other files\n", a.Size(s.RawUsedBytes-s.RawOtherBytes), a.Size(s.RawOtherBytes))
+	fmt.Fprintf(a.Out, "           %s reserved, %s reclaimable\n", a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
 	a.printClasses(s.Classes)
 	if r := s.Repair; r != nil {
 		a.Wrapped("repair     ", a.repairText(r))
@@ -142,7 +133,7 @@ func serversText(s *atollv1.GetStatusResponse) string {
 			hosts = append(hosts, p.Host)
 		}
 	}
-	if len(hosts) == 0 { // An older server does not probe.
+	if len(hosts) == 0 { // No probe has ended yet.
 		return fmt.Sprintf("%d of %d running before the quorum was lost", len(s.Processes), s.ServersTotal)
 	}
 	return fmt.Sprintf("%d of %d answering now: %s", len(hosts), s.ServersTotal, strings.Join(hosts, ", "))
@@ -159,19 +150,7 @@ func absentServerText(p *atollv1.Process) string {
 
 // printProblems prints each cause with its consequences and its fix.
 func (a *App) printProblems(s *atollv1.GetStatusResponse) {
-	if len(s.Problems) == 0 { // an older server sends only the texts
-		for _, r := range s.Reasons {
-			a.Wrapped("  - ", r)
-		}
-		for _, n := range s.Notes {
-			a.Wrapped("  note: ", n)
-		}
-	}
-	causes := s.Causes
-	if len(causes) == 0 { // An older server sends only the list.
-		causes = s.Problems
-	}
-	for _, p := range causes {
+	for _, p := range s.Causes {
 		if p.Severity == "note" {
 			a.printCause("  note: ", p)
 		} else {
@@ -298,7 +277,7 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 		if d := n.AppendP99.AsDuration(); d > 0 {
 			p99 = d.Round(10 * time.Microsecond).String()
 		}
-		where := cmp.Or(n.Directory, n.Path, n.Address) // An older server sends only the paths of its own disks.
+		where := cmp.Or(n.Directory, n.Address)
 		rows = append(rows, []string{strconv.Itoa(int(n.Id)), n.Condition, a.Size(n.FreeBytes), used,
 			strconv.Itoa(int(n.Segments)), p99, strconv.FormatUint(n.Errors, 10), where})
 		if moving {

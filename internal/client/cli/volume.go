@@ -102,16 +102,9 @@ func (a *App) volumeCreate() *cobra.Command {
 			o.Properties()
 			req.Name, req.SizeBytes, req.Properties = volumeName(args[0]), size, o.Req.Properties
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Volumes.CreateVolume(ctx, &req)
+				v, err := c.Volumes.CreateVolume(ctx, &req)
 				if err != nil {
 					return err
-				}
-				v := r
-				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, v)
-				a.noteIgnoredCompression(req.Compress, v)
-				a.noteIgnoredMinimum(req.MinReplicas, v)
-				if req.Exclusive && !v.Exclusive {
-					return errIgnored("--exclusive")
 				}
 				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v)+exclusiveText(v), a.address(v))
@@ -308,20 +301,11 @@ func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetSetting
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		req.Name = volumeName(name)
-		r, err := c.SetSettings(ctx, req)
+		r, err := c.Volumes.SetSettings(ctx, req)
 		if err != nil {
 			return a.DidYouMean(ctx, c, name, err)
 		}
-		a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
-		a.noteIgnoredMinimum(req.GetMinReplicas(), r)
-		switch {
-		case req.Cache != nil && *req.Cache != r.Cache:
-			return errIgnored("--cache")
-		case req.GetExclusive() && !r.Exclusive:
-			return errIgnored("--exclusive")
-		case req.GetCompress() && !r.Compress:
-			return errIgnored("--compress")
-		case a.Output != "table":
+		if a.Output != "table" {
 			return a.JSON(r)
 		}
 		fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r)+exclusiveText(r))
@@ -345,11 +329,6 @@ func exclusiveText(v *atollv1.Volume) string {
 		return ", exclusive"
 	}
 	return ""
-}
-
-// errIgnored reports a flag that a server has not applied.
-func errIgnored(flag string) error {
-	return fmt.Errorf("the server runs an older release, and ignored %s: %w", flag, atoll.ErrUnsupported)
 }
 
 func (a *App) volumeRemove() *cobra.Command {

@@ -108,7 +108,7 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.Control
 // modify applies the mutable parameters that are given.
 func (c *controller) modify(ctx context.Context, medium *atollv1.Entry, p parameters) (err error) {
 	if p.redundancy != "" || p.minReplicas != nil || p.classParameters != (classParameters{}) {
-		_, err = c.api.SetSettings(ctx, &atollv1.SetSettingsRequest{
+		_, err = c.api.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{
 			Name: medium.Path, Redundancy: p.redundancy, DiskClass: p.class, ColdClass: p.coldClass, ColdAfter: p.coldAfter, MinReplicas: p.minReplicas,
 			Compress: p.compress,
 		})

@@ -5,7 +5,7 @@ import { call } from './api.js'
 export const mediumCalls = /** @type {const} */ ([
   'ChangeOwner', 'CloneVersion', 'CreateVersion', 'DeleteVersion', 'Flatten', 'GetBucketRules', 'ListClients', 'MoveToTrash',
   'ReleaseVersion', 'Rename', 'ResizeVolume', 'RestoreVersion', 'SetBucketRules', 'SetGrant', 'SetLimits', 'SetProperties', 'SetQuota',
-  'SetRedundancy', 'SetSchedule', 'UpdateVersion',
+  'SetSchedule', 'SetSettings', 'UpdateVersion',
 ])
 
 /** @typedef {typeof mediumCalls[number] | 'AddDisk' | 'AddRemote' | 'CreateToken' | 'Inject'} Call */

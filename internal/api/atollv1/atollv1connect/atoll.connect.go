@@ -1800,7 +1800,7 @@ type VolumeServiceClient interface {
 	// SetSettings changes how a medium stores its data. Existing data is converted in the
 	// background; a lower replica count applies only to new data.
 	SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
-	// SetRedundancy is SetSettings with fewer settings. Every release has it.
+	// SetRedundancy is SetSettings with fewer settings.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
 	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)
@@ -2194,7 +2194,7 @@ type VolumeServiceHandler interface {
 	// SetSettings changes how a medium stores its data. Existing data is converted in the
 	// background; a lower replica count applies only to new data.
 	SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error)
-	// SetRedundancy is SetSettings with fewer settings. Every release has it.
+	// SetRedundancy is SetSettings with fewer settings.
 	SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	// EstimateCompression compresses a sample of a volume or file system, and changes nothing.
 	EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error)

@@ -23,28 +23,31 @@ const longTimeout = 10 * time.Minute
 // such as at a prompt, does not count.
 func (a *App) Call(cmd *cobra.Command, fn func(ctx context.Context, c *api.Client) error) error {
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		return a.watch(ctx, "", a.Timeout, false, func(ctx context.Context) error { return fn(ctx, c) })
+		return a.watch(ctx, "", a.Timeout, func(ctx context.Context) error { return fn(ctx, c) })
 	})
 }
 
 // LongCall is Call with the timeout of Long.
 func (a *App) LongCall(cmd *cobra.Command, fn func(ctx context.Context, c *api.Client) error) error {
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		return a.Long(ctx, "", func(ctx context.Context) error { return fn(ctx, c) })
+		return a.Long(ctx, c, "", func(ctx context.Context) error { return fn(ctx, c) })
 	})
 }
 
-// Long runs calls whose work grows with the data, and shows their progress under a name. Without --timeout, it
-// waits as long as it takes for a server that reports no progress at all, as releases up to 0.4.0 do not.
-func (a *App) Long(ctx context.Context, name string, fn func(context.Context) error) error {
-	if a.timeoutFlag != nil && a.timeoutFlag.Changed {
-		return a.watch(ctx, name, a.Timeout, false, fn)
+// Long runs calls of c whose work grows with the data, and shows their progress under a name. A client that gets no
+// reports cannot tell slow from stuck, so without --timeout it leaves the limit to the server.
+func (a *App) Long(ctx context.Context, c *api.Client, name string, fn func(context.Context) error) error {
+	switch {
+	case a.timeoutFlag != nil && a.timeoutFlag.Changed:
+		return a.watch(ctx, name, a.Timeout, fn)
+	case c.GetsProgress():
+		return a.watch(ctx, name, longTimeout, fn)
 	}
-	return a.watch(ctx, name, longTimeout, true, fn)
+	return a.watch(ctx, name, api.Unbounded, fn)
 }
 
-func (a *App) watch(ctx context.Context, name string, limit time.Duration, lenient bool, fn func(context.Context) error) error {
-	ctx, cancel := progress.WithTimeout(progress.WithClient(ctx, a.StatusLine(name), lenient), limit)
+func (a *App) watch(ctx context.Context, name string, limit time.Duration, fn func(context.Context) error) error {
+	ctx, cancel := progress.WithTimeout(progress.WithClient(ctx, a.StatusLine(name)), limit)
 	defer cancel()
 	err := fn(ctx)
 	at := Printable(progress.From(ctx).Report().String())

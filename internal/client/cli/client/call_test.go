@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,16 +45,29 @@ func TestTimeoutBoundsEachWait(t *testing.T) {
 	})
 }
 
-func TestLongWaitsForOlderServerUnlessLimited(t *testing.T) {
-	for flag, want := range map[string]error{"--quiet": nil, "--timeout=1h": context.DeadlineExceeded} {
-		synctest.Test(t, func(t *testing.T) {
-			a, root := &App{}, &cobra.Command{}
-			a.AddFlags(root)
-			err := errors.Join(root.ParseFlags([]string{flag}), a.Long(t.Context(), "", func(ctx context.Context) error { return awaitServer(ctx, 48*time.Hour) }))
-			if !errors.Is(err, want) {
-				t.Errorf("%s: %v", flag, err)
-			}
+// Without --timeout, a long call has a limit only where reports can arrive.
+func TestLimitOfLongCalls(t *testing.T) {
+	for line, want := range map[string]time.Duration{
+		"--server=unix:/unused": longTimeout, "--server=unix:/unused --timeout=1h": time.Hour,
+		"--server=127.0.0.1:1": api.Unbounded, "--server=127.0.0.1:1 --timeout=1h": time.Hour,
+	} {
+		a, root := &App{}, &cobra.Command{}
+		a.AddFlags(root)
+		if err := root.ParseFlags(strings.Fields(line)); err != nil {
+			t.Fatal(err)
+		}
+		c, err := api.NewClient(a.Server, api.Credential{}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got time.Duration
+		err = a.Long(t.Context(), c, "", func(ctx context.Context) error {
+			got = progress.Timeout(ctx)
+			return nil
 		})
+		if c.Close(); err != nil || got != want {
+			t.Errorf("%s: the limit is %v, want %v: %v", line, got, want, err)
+		}
 	}
 }
 

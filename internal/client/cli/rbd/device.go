@@ -108,13 +108,8 @@ func mappedAs(volume string, want cli.AttachOptions) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	flag, err := os.ReadFile(filepath.Join("/sys/block", filepath.Base(at.Device), "ro")) // Older helpers do not record this flag.
-	if err != nil {
-		return "", err
-	}
-	readOnly := bytes.HasPrefix(flag, []byte("1"))
-	exclusive := !readOnly && (at.Exclusive || want.Exclusive)
-	if readOnly != want.ReadOnly || exclusive {
+	exclusive := !at.ReadOnly && (at.Exclusive || want.Exclusive)
+	if at.ReadOnly != want.ReadOnly || exclusive {
 		return "", api.WithHint(fmt.Errorf("%s is mapped as %s: %w", volume, at.Device, atoll.ErrBusy),
 			"an image has one device on a machine; unmap it to map it exclusively or in another mode")
 	}

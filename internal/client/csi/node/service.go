@@ -92,7 +92,6 @@ func New(o Options) (*Service, error) {
 			o.Log.Warn("staged volume not taken over", "volume", entry.Name(), "err", err)
 		} else if v != nil && v.Ready && v.helperAlive() {
 			s.serveFreezes(v)
-			s.markNetworkMounts(entry.Name()) // A driver of release 0.2.0 may have staged it.
 		}
 	}
 	return s, nil

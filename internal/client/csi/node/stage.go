@@ -225,9 +225,6 @@ func (s *Service) attach(ctx context.Context, v *volume) error {
 	if err := json.Unmarshal(line, &attached); err != nil {
 		return fmt.Errorf("read the helper's answer: %w", err)
 	}
-	if attached.ID == "" {
-		return fmt.Errorf("its primary runs release 0.1.0, which cannot keep it to one node: %w", atoll.ErrUnsupported)
-	}
 	var stat unix.Stat_t
 	if err := unix.Stat(attached.Device, &stat); err != nil {
 		return fmt.Errorf("find %s; the plugin needs the host's /dev: %w", attached.Device, err)

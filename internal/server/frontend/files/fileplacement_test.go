@@ -118,7 +118,7 @@ func TestFilePlacement(t *testing.T) {
 	}
 	policy := func(to string, coded func(int64) bool) {
 		t.Helper()
-		if _, err := b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil {
+		if _, err := b.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "cold", Redundancy: to}); err != nil {
 			t.Fatal(err)
 		}
 		o, _ := clienttest.Handle(s, "cold") // what is in open segments would have to wait

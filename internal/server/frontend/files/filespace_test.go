@@ -40,7 +40,7 @@ func TestMountFollowsMedium(t *testing.T) {
 	}
 	var copies, coded unix.Statfs_t
 	must(nil, unix.Statfs(dir, &copies))
-	must(b.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "photos", Redundancy: "ec=2+1"}))
+	must(b.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: "photos", Redundancy: "ec=2+1"}))
 	must(nil, unix.Statfs(dir, &coded))
 	if times := float64(coded.Blocks) / float64(copies.Blocks); times < 1.9 || times > 2.1 {
 		t.Errorf("room for %d pages in three copies, and for %d with ec=2+1", copies.Blocks, coded.Blocks)

@@ -75,7 +75,7 @@ func testPlainWritesAreDurable(t *testing.T) {
 	})
 	t.Run("not on a volatile volume or its clone", func(t *testing.T) {
 		set := func(name, cache string) error {
-			return clienttest.ErrorOf(control.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Cache: &cache}))
+			return clienttest.ErrorOf(control.Volumes.SetSettings(ctx, &atollv1.SetSettingsRequest{Name: name, Cache: &cache}))
 		}
 		create(t, gateway, "fast", "")
 		clienttest.NoError(t, set("fast", "volatile"))

@@ -57,7 +57,7 @@ func (v exclusiveVolume) attach(id int) error {
 
 func (v exclusiveVolume) set(exclusive bool) {
 	v.t.Helper()
-	got, err := client(v.t, v.gateway).Volumes.SetRedundancy(v.t.Context(), &atollv1.SetRedundancyRequest{Name: v.name, Exclusive: &exclusive})
+	got, err := client(v.t, v.gateway).Volumes.SetSettings(v.t.Context(), &atollv1.SetSettingsRequest{Name: v.name, Exclusive: &exclusive})
 	if err != nil || got.Exclusive != exclusive {
 		v.t.Fatalf("set exclusive to %t: %v, %v", exclusive, got, err)
 	}

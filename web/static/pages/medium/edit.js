@@ -38,7 +38,7 @@ export const changeRedundancy = async ({ name, kind, redundancy: current, permis
     (permissions?.holdsLocks ? 'It holds locks, so its redundancy cannot be lowered.' : 'Fewer replicas apply only to new data.'),
   fields: [await redundancyField(current, permissions?.holdsLocks)],
   run: async values => {
-    await call('VolumeService/SetRedundancy', { name, redundancy: values.redundancy })
+    await call('VolumeService/SetSettings', { name, redundancy: values.redundancy })
     toast(`Changed the redundancy of ${name}: ${redundancy(values.redundancy)}.`, atoll(`${kind} set`, [name], '--redundancy', values.redundancy))
   },
 })
@@ -50,7 +50,7 @@ export const changeMinReplicas = ({ name, kind, minReplicas }) => ask({
   fields: [{ name: 'minimum', label: 'Minimum', value: String(minReplicas ?? 0), help: 'With 0, the minimum of the cluster applies.' }],
   run: async ({ minimum }) => {
     if (!/^\d$/.test(minimum)) throw new UserError('Enter a number from 0 to 5.')
-    await call('VolumeService/SetRedundancy', { name, minReplicas: Number(minimum) })
+    await call('VolumeService/SetSettings', { name, minReplicas: Number(minimum) })
     toast(`Changed the minimum replicas of ${name}.`, atoll(`${kind} set`, [name], '--min-replicas', minimum))
   },
 })
