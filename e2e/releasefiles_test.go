@@ -87,9 +87,14 @@ func (s *server) wantMigrated(r release, before []string) {
 	if want := max(r.level, catalog.MinLevel); status.FormatLevel != want {
 		s.t.Errorf("the format level is %d, want %d", status.FormatLevel, want)
 	}
-	if r.level < catalog.MinLevel && slices.Equal(s.backups(), before) {
-		s.t.Error("the migration has saved no backup")
+	if r.level >= catalog.MinLevel {
+		return
 	}
+	added := slices.DeleteFunc(s.backups(), func(path string) bool { return slices.Contains(before, path) })
+	if len(added) == 0 {
+		s.t.Fatal("the migration has saved no backup")
+	}
+	migrateRestored(s.t, added[0], r)
 }
 
 // unpack gives a server that has not started yet the files of a release, and takes over what its media must hold.

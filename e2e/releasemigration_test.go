@@ -18,6 +18,27 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/migrate"
 )
 
+// migrateRestored checks that a backup has a release's format level, and is migrated after its restore.
+func migrateRestored(t *testing.T, path string, r release) {
+	t.Helper()
+	ctx, memory := t.Context(), kv.NewMemory(kv.MemoryOptions{})
+	defer memory.Close()
+	file, err := os.Open(path)
+	must(t, err)
+	defer file.Close()
+	backup, err := catalog.ReadBackup(file)
+	must(t, err)
+	must(t, catalog.Load(ctx, memory.Client("restore"), backup))
+	cat, err := catalog.Open(ctx, memory.Client("server"), nil)
+	must(t, err)
+	defer cat.Close()
+	before := cat.State().Cluster.Level
+	must(t, migrate.Run(ctx, cat, migrate.Options{Log: slog.New(slog.DiscardHandler)})) // A restored catalog needs no backup.
+	if after, err := cat.StoredLevel(ctx); err != nil || before != r.level || after != catalog.MinLevel {
+		t.Errorf("the backup has the format level %d, and %d after its migration: %v", before, after, err)
+	}
+}
+
 // interruptMigration migrates a stopped cluster on its own etcd members, which run in this process. The first attempt dies in
 // its first step, and each further one a step later. The last dies before its server would have opened a session.
 func interruptMigration(t *testing.T, c *cluster, r release) {
