@@ -87,9 +87,6 @@ func (c *Catalog) AddFinding(ctx context.Context, f Finding) error {
 			}
 		}
 		r.Findings = append(r.Findings, f)
-		if from := c.State().Restored; from != nil { // An older leader may end the reconciliation.
-			r.Taken = from.Taken
-		}
 		return others < MaxFindings, nil
 	})
 	if err != nil {

@@ -135,7 +135,7 @@ func (g *Manager) describe(ctx context.Context, m catalog.Mirror) (*atollv1.Mirr
 	}
 	if p, ok := m.Problem(); ok {
 		out.Problem = &atollv1.Problem{Code: p.Code, Severity: string(p.Severity), Object: p.Object, Text: p.Text, Fix: p.Fix}
-		if out.Error == "" { // Older clients know only these fields.
+		if out.Error == "" { // A program may watch only these fields.
 			out.Error, out.Hint = p.Text, p.Fix
 		}
 	}

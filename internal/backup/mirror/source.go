@@ -43,8 +43,7 @@ import (
 // The pages of a file system or database are those of the volume that it lies in, so a follower
 // refuses a format level above its own.
 //
-// With the newest snapshot, a follower that asks for it gets JSON about the buckets. Releases up to 0.3.0
-// neither ask nor answer, and the follower's buckets then stay as they are.
+// With the newest snapshot, a follower that asks for it gets JSON about the buckets.
 //
 //	format   1; a follower ignores another
 //	buckets  [{index, name, enabled, owner, rules}] for each medium that is or was a bucket: its place in
@@ -55,7 +54,7 @@ import (
 //
 // A snapshot with the property atoll.mirror-media, which has the IDs of the media, offers their versions too. The
 // follower reads them with ListVersions, and names one in GetMirrorPages as "@NUMBER", in the place of a
-// snapshot or a base. Releases up to 0.4.0 neither set the property nor ask, and no version is then copied or deleted.
+// snapshot or a base. With a snapshot that lacks the property, no version is copied or deleted.
 //
 // In either role, a cluster that has a remote for the other reads that one's side with ListMirrors. If
 // it shows another problem than the two sides have, the caller corrects it with ReportMirror.

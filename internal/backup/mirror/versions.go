@@ -22,8 +22,8 @@ import (
 // the result. All state is in properties of versions.
 const (
 	propPrefix = "atoll.mirror-"
-	// propMedia, on a snapshot, has the IDs of the mirror's media in the cluster that made it. Releases
-	// up to 0.4.0 do not set it, and do not send versions.
+	// propMedia, on a snapshot, has the IDs of the mirror's media in the cluster that made it. A snapshot
+	// that a release up to 0.4.0 has left lacks it, and brings no versions.
 	propMedia = propPrefix + "media"
 	// propOrigin, on a copy, has the ID of the version.
 	propOrigin = propPrefix + "origin"

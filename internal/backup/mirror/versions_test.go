@@ -14,7 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/primary/ingest"
 )
 
-// A list counts only if it is that of the mirror's medium, from a release that sends versions.
+// A list counts only if it is that of the mirror's medium, with a snapshot that brings versions.
 func TestListOfVersionsIsChecked(t *testing.T) {
 	list := func(medium, snapshot, media string) []*atollv1.Version {
 		return []*atollv1.Version{
@@ -29,7 +29,7 @@ func TestListOfVersionsIsChecked(t *testing.T) {
 		t.Errorf("missing are %v: %v", missing, err)
 	}
 	if src, err := indexVersions(list("b", "5a", ""), 1, "5a"); src != nil || err != nil {
-		t.Errorf("release 0.4.0 offers %v: %v", src, err)
+		t.Errorf("a snapshot of release 0.4.0 offers %v: %v", src, err)
 	}
 	for name, list := range map[string][]*atollv1.Version{
 		"swapped within the mirror": list("a", "5a", "a,b"),
