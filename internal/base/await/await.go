@@ -9,8 +9,17 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
-// Timeout is how long a request is retried. It does not interrupt a try.
-const Timeout = 30 * time.Second
+const (
+	// Timeout is how long a request is retried. It does not interrupt a try.
+	Timeout = 30 * time.Second
+	// Limit is how long a request may wait in all, as for an open that is under way on saturated disks.
+	Limit = 2 * time.Minute
+
+	// Each try reads the catalog, and hundreds of requests may wait at once. So a pause grows to 1/pauseShare of
+	// the time that its request has waited, up to longestPause.
+	pauseShare   = 32
+	longestPause = time.Second
+)
 
 // Outcome says what has become of a try.
 type Outcome int
@@ -41,13 +50,20 @@ func Primary(ctx context.Context, idempotent bool, try func() (Outcome, error)) 
 	return PrimaryWithin(ctx, Timeout, 100*time.Millisecond, idempotent, try)
 }
 
-// PrimaryWithin is Primary for a caller that has a reason for other times.
-func PrimaryWithin(ctx context.Context, timeout, maxPause time.Duration, idempotent bool, try func() (Outcome, error)) error {
-	begun, backoff := time.Now(), retry.NewBackoff(10*time.Millisecond, maxPause)
+// PrimaryWithin is Primary for a caller that has a reason for other times. Its first pauses double up to usualPause.
+func PrimaryWithin(ctx context.Context, timeout, usualPause time.Duration, idempotent bool, try func() (Outcome, error)) error {
+	begun, backoff := time.Now(), retry.NewBackoff(10*time.Millisecond, usualPause)
 	for pause := time.Duration(0); ; pause = backoff.Next() { // After a handover, the next primary is already there.
 		outcome, err := try()
 		repeat := outcome == NotSent || outcome == Unknown && idempotent
-		if err == nil || !repeat || time.Since(begun) >= timeout || retry.Sleep(ctx, pause) != nil {
+		if err == nil || !repeat {
+			return err
+		}
+		waited := time.Since(begun)
+		if pause > 0 {
+			pause = max(pause, min(waited/pauseShare, longestPause).Truncate(time.Millisecond))
+		}
+		if waited >= timeout || retry.Sleep(ctx, pause) != nil {
 			return err
 		}
 	}

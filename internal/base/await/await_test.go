@@ -33,7 +33,7 @@ func TestPrimary(t *testing.T) {
 		"unknown write":           {outcomes: []Outcome{Unknown}, tries: 1},
 		"unknown write on retry":  {outcomes: []Outcome{NotSent, NotSent, Unknown}, tries: 3, took: 10 * ms},
 		"unknown read":            {outcomes: []Outcome{Unknown, NotSent, Unknown}, idempotent: true, succeeds: 4, tries: 4, took: 30 * ms},
-		"no primary":              {outcomes: []Outcome{NotSent}, tries: 305, took: 30050 * ms},
+		"no primary":              {outcomes: []Outcome{NotSent}, tries: 110, took: 30571 * ms},
 		"slow tries count":        {outcomes: []Outcome{NotSent}, perTry: 20 * time.Second, tries: 2, took: 40 * time.Second},
 		"success after deadline":  {outcomes: []Outcome{Done}, perTry: time.Minute, succeeds: 1, tries: 1, took: time.Minute},
 		"cancelled in a pause":    {outcomes: []Outcome{NotSent}, cancelAfter: 15 * ms, tries: 3, took: 15 * ms},

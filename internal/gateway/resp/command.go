@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -534,8 +535,9 @@ func (s *Server) open(user, name string, create bool) (opened, error) {
 	if isReplay(user) {
 		return s.openReplayed(user, name)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
+	defer context.AfterFunc(s.running, func() { time.AfterFunc(syncLimit, cancel) })() // Close waits for this call.
 	create = create && Numbered(name)
 	d, err := s.o.Open(ctx, user, name, create)
 	if errors.Is(err, atoll.ErrNotExist) && !create && Numbered(name) {

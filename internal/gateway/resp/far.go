@@ -122,7 +122,7 @@ type far struct {
 // openAnywhere opens a database here or begins a session where it is open. While it moves
 // it is looked for until there is no hope. The session ends with life.
 func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o opened, f *far, err error) {
-	ctx, cancel := context.WithTimeout(life, await.Timeout)
+	ctx, cancel := context.WithTimeout(life, await.Limit)
 	defer cancel()
 	err = await.Primary(ctx, true, func() (_ await.Outcome, err error) {
 		o, err = s.open(g.User, g.DB, create)

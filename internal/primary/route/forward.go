@@ -106,16 +106,39 @@ func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Me
 
 // A call waits for an unreachable primary only until a dead one's lease would have ended. One that
 // outlasts this is alive, and the caller needs the error to try another server.
-const leaseEndTimeout, leaseEndPoll = atoll.LeaseTTL + time.Second, 10 * time.Millisecond
+const leaseEndTimeout = atoll.LeaseTTL + time.Second
 
 // died waits for the lease of an unreachable process to end, and reports whether it has ended.
 func (rt *Router) died(ctx context.Context, id atoll.UUID) bool {
-	return await.PrimaryWithin(ctx, leaseEndTimeout, leaseEndPoll, false, func() (await.Outcome, error) {
-		if _, alive := rt.cat.State().Processes[id]; alive {
-			return await.NotSent, atoll.ErrUnreachable
+	return awaitLeaseEnd(ctx, rt.cat, id, func(catalog.Process) bool { return true })
+}
+
+// seemsDead reports whether a server has answered neither this one's last probe nor the challenge that followed.
+func (rt *Router) seemsDead(p catalog.Process) bool {
+	if !p.Challenged {
+		return false
+	}
+	answers, known := rt.Reachable(p)
+	return known && !answers
+}
+
+// awaitLeaseEnd waits while a process has its lease and is suspected, and reports whether the lease has ended.
+// It only follows the catalog's watch, so it costs etcd nothing however many requests wait.
+func awaitLeaseEnd(ctx context.Context, cat *catalog.Catalog, id atoll.UUID, suspected func(catalog.Process) bool) bool {
+	for deadline := time.Now().Add(leaseEndTimeout); ; {
+		changed := cat.Changed()
+		p, alive := cat.State().Processes[id]
+		if !alive || !suspected(p) {
+			return !alive
 		}
-		return await.Done, nil
-	}) == nil
+		select {
+		case <-changed:
+		case <-time.After(time.Until(deadline)):
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // Others calls do with a client for each other server that is alive, concurrently, and joins their errors.

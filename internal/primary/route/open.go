@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
@@ -18,9 +19,9 @@ import (
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
-// openTry is how long Open waits for a medium to open here before it checks again whether another server has
-// become its primary.
-const openTry = time.Second
+// While a medium opens here, Open checks whether another server has become its primary after each openTry, or
+// after 1/openTryShare of its wait so far if that is longer.
+const openTry, openTryShare = time.Second, 8
 
 // maxRaces is how often an open is retried because the medium has moved away meanwhile.
 const maxRaces = 4
@@ -87,6 +88,9 @@ type Local struct {
 // Versions and copies are always opened here, and so is a mirrored medium: as its current version, whatever
 // the action. Its Local has no Handle.
 //
+// Open waits for the lease of a primary that seems dead, and up to await.Limit for an open that is under way. That
+// open goes on if ctx ends, and the next call joins it.
+//
 // Nothing is opened, and no other server is asked, for a client that is refused. A gateway that
 // keeps the result beyond an HTTP request must hold its right (Credential.Noting). With auth.Read, it must refuse writes itself.
 func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
@@ -142,12 +146,16 @@ func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Reque
 		local, err := rt.openHere(ctx, rec, r)
 		return local, nil, err
 	}
+	begun := time.Now()
 	for placed, races := r.Placement != Balanced, 0; ; {
 		remote, err := rt.PlaceOf(ctx, rec.ID)
 		if err != nil {
 			return nil, nil, err
 		}
 		if remote != nil {
+			if awaitLeaseEnd(ctx, rt.cat, remote.Process.ID, rt.seemsDead) {
+				continue
+			}
 			remote.Rec = rec
 			return nil, remote, nil
 		}
@@ -157,14 +165,19 @@ func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Reque
 				continue
 			}
 		}
-		try, cancel := context.WithTimeout(ctx, openTry)
+		try, cancel := context.WithTimeout(ctx, max(openTry, time.Since(begun)/openTryShare))
 		local, err := rt.openHere(try, rec, r)
+		limit := await.Timeout
+		if try.Err() != nil { // The open is still under way.
+			limit = await.Limit
+		}
 		cancel()
 		moved := errors.Is(err, mediaset.ErrMoved) && races < maxRaces
 		if moved {
 			races++
 		}
-		if !moved && !errors.Is(err, atoll.ErrTimeout) || ctx.Err() != nil {
+		again := moved || errors.Is(err, atoll.ErrTimeout) && time.Since(begun) < limit
+		if !again || ctx.Err() != nil {
 			return local, nil, err
 		}
 	}
@@ -270,7 +283,7 @@ func (rt *Router) openVolume(ctx context.Context, rec catalog.Medium, version, i
 }
 
 // openAtLeastLoaded asks a less loaded server, if there is one, to open a medium that has no primary. It reports
-// whether that server did.
+// whether it has asked: after an error too, that server may be opening the medium.
 func (rt *Router) openAtLeastLoaded(ctx context.Context, id atoll.MediumID) bool {
 	st := rt.cat.State()
 	p := st.Processes[controller.Place(st, rt.session().ID())]
@@ -290,5 +303,5 @@ func (rt *Router) openAtLeastLoaded(ctx context.Context, id atoll.MediumID) bool
 	if err != nil {
 		rt.log.Info("medium not opened on the least loaded server", "medium", id, "server", p.Host, "err", err)
 	}
-	return err == nil
+	return true
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -78,7 +79,7 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 
 // dialFar asks a server to serve a mount.
 func dialFar(ctx context.Context, n *route.Remote, q farRequest) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, mountWait)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	dialed, err := n.Dial(ctx, ALPN)
 	if err != nil {
@@ -130,7 +131,7 @@ func (f *Mounts) serveRemote(ctx context.Context, conn net.Conn) {
 
 func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	var q farRequest
-	if err := conn.SetDeadline(time.Now().Add(mountWait)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(await.Limit)); err != nil {
 		return err
 	}
 	stop := context.AfterFunc(f.ctx, func() { _ = conn.Close() })

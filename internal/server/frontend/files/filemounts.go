@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -40,7 +41,7 @@ import (
 
 const (
 	mountsFile = "mounts.json"
-	// mountWait bounds one try to mount, and mountRetry is the time between tries.
+	// mountWait bounds the wait for a mount that is listed already, and mountRetry is the time between tries.
 	mountWait  = 30 * time.Second
 	mountRetry = 2 * time.Second
 	// answerWait is how long a mount that is there may take to show that it is served.
@@ -221,7 +222,7 @@ type mounted struct {
 
 // attach opens the file system and mounts it, or resumes paused if that is not nil.
 func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) (*mounted, error) {
-	ctx, cancel := context.WithTimeout(ctx, mountWait)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	if err := f.preparePath(ctx, m); err != nil {
 		return nil, err

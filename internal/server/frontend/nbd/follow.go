@@ -204,7 +204,7 @@ func (f *FailoverDevice) next(ctx context.Context, at *Target, err error) *Targe
 	if !moved || ctx.Err() != nil {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, await.Timeout)
+	limited, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	to, err := f.Seek(limited, at, err)
 	if err != nil && ctx.Err() == nil { // If ctx has ended, only this client has left.
@@ -312,14 +312,22 @@ func (f *FailoverDevice) Seek(ctx context.Context, last *Target, cause error) (*
 	}
 	begun := time.Now()
 	var at *Target
-	err := await.Primary(ctx, true, func() (_ await.Outcome, err error) {
-		if err := f.awaitNextPrimary(ctx, last, cause, begun); err != nil {
-			return await.Done, err
+	again := false
+	try := func() (_ await.Outcome, err error) {
+		if again {
+			if err := f.awaitNextPrimary(ctx, last, cause, begun); err != nil {
+				return await.Done, err
+			}
 		}
+		again = true
 		at, err = f.resume(ctx, last)
 		transient := await.PrimaryLost(err) || last != nil && isTransient(err)
 		return await.Unknown.If(transient && !errors.Is(err, errDied)), err
-	})
+	}
+	err := f.awaitNextPrimary(ctx, last, cause, begun) // A slow close there must not use up the time for tries.
+	if err == nil {
+		err = await.Primary(ctx, true, try)
+	}
 	if errors.Is(err, errSamePrimary) {
 		return last, nil
 	}
@@ -407,12 +415,15 @@ func (f *FailoverDevice) awaitNextPrimary(ctx context.Context, last *Target, cau
 		return fmt.Errorf("import to volume %q was interrupted: %w", f.Rec.Name, atoll.ErrUnreachable)
 	}
 	s, durable, lost := f.set.s, f.durable(last), connectionLost(cause)
-	return await.PrimaryWithin(ctx, await.Timeout, 50*time.Millisecond, true, func() (await.Outcome, error) {
+	headRead := time.Now()
+	return await.PrimaryWithin(ctx, await.Limit, 50*time.Millisecond, true, func() (await.Outcome, error) {
 		h, err := s.env.Catalog.Head(ctx, f.Rec.ID)
-		if err != nil && !isTransient(err) {
+		if err == nil {
+			headRead = time.Now()
+		} else if !isTransient(err) || time.Since(headRead) >= await.Timeout { // Another gateway may have a quorum.
 			return await.Done, err
 		}
-		_, alive := s.env.Catalog.State().Processes[h.Process]
+		primary, alive := s.env.Catalog.State().Processes[h.Process]
 		sole := last.replays && last.primary != nil && h.SoleWriter == f.id
 		switch {
 		case err != nil:
@@ -423,13 +434,14 @@ func (f *FailoverDevice) awaitNextPrimary(ctx context.Context, last *Target, cau
 			return await.Done, f.errDied()
 		case !alive && (durable && lost || sole):
 			return await.Done, nil // This server takes the volume over, or finds the server that does.
+		case lost && primary.Duty.Leaving: // A server that stops ends its connections long before a slow close.
 		case !alive, lost && time.Since(begun) > reconnectTimeout:
 			return await.Done, fmt.Errorf("the primary of volume %q is gone: %w", f.Rec.Name, atoll.ErrUnreachable)
 		case lost:
 			return await.Done, nil // The primary still has the volume, for example after a stall.
 		case errors.Is(cause, nbd.ErrReconnect), last.primary != nil && last.Gone():
 			return await.Done, nil
-		case cause == nil && last.primary != nil && s.env.Catalog.State().Processes[h.Process].Wire == last.primary.Wire:
+		case cause == nil && last.primary != nil && primary.Wire == last.primary.Wire:
 			return await.Done, errSamePrimary
 		}
 		return await.NotSent, fmt.Errorf("wait for the next primary of volume %q: %w", f.Rec.Name, atoll.ErrTimeout)

@@ -56,7 +56,7 @@ func (f *FailoverDevice) watch(at *Target, remote *remoteDevice) {
 	case <-f.life.Done():
 		return
 	}
-	ctx, cancel := context.WithTimeout(f.life, await.Timeout)
+	ctx, cancel := context.WithTimeout(f.life, await.Limit)
 	defer cancel()
 	_, _ = f.Seek(ctx, at, errNotSent) // After an error, the next request retries or gives up.
 }

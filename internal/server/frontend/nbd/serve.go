@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
@@ -23,7 +24,7 @@ const maxConnections = 1024
 func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 	s.env = env
 	o := nbd.Options{
-		PlainUnix: true, DrainTimeout: nbdDrain, MaxConnections: min(maxConnections, env.Listen.MaxConnections()), Memory: env.Memory,
+		PlainUnix: true, DrainTimeout: nbdDrain, OpenTimeout: await.Limit, MaxConnections: min(maxConnections, env.Listen.MaxConnections()), Memory: env.Memory,
 		Exports: exports{s}, Log: env.Log, Metrics: nbd.NewMetrics(env.Registry), ConnContext: listen.WithPeer,
 	}
 	if env.Gateway {

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -25,8 +26,6 @@ import (
 )
 
 const (
-	// openWait bounds one attempt to open a bucket.
-	openWait = 30 * time.Second
 	// drainWait is how long the deletion of a bucket waits for its other users.
 	drainWait = 3 * time.Second
 	// maxIdlePeerConns is how many unused connections to another server are kept.
@@ -98,7 +97,7 @@ func (b backend) openPlace(ctx context.Context, who auth.Principal, action auth.
 	if bucket.Version != "" {
 		r.Name += "@" + bucket.Version
 	}
-	ctx, cancel := context.WithTimeout(ctx, openWait)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	local, remote, err := b.env.Router.Open(ctx, r)
 	switch {
@@ -185,7 +184,7 @@ func newPeerTransport() *http.Transport {
 			return conn, err
 		},
 		DisableCompression: true, MaxIdleConnsPerHost: maxIdlePeerConns, IdleConnTimeout: idleTimeout / 2,
-		ExpectContinueTimeout: openWait, ReadBufferSize: 16 << 10, WriteBufferSize: 16 << 10,
+		ExpectContinueTimeout: await.Limit, ReadBufferSize: 16 << 10, WriteBufferSize: 16 << 10,
 	}
 }
 
