@@ -3,6 +3,7 @@ package manage
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,6 +51,24 @@ func (u *unloggedSet) take(n int) (ids []atoll.MediumID) {
 	return ids
 }
 
+// retry tries one round of media, and queues those again that fail. The first timeout ends the round: that open is
+// still under way, and each further one would add to the load. An open that is repeated pays from the retry budget itself.
+func (u *unloggedSet) retry(try func(atoll.MediumID) error) {
+	ids := u.take(logRetries)
+	for i, id := range ids {
+		err := try(id)
+		if errors.Is(err, atoll.ErrTimeout) || errors.Is(err, context.DeadlineExceeded) {
+			for _, id := range slices.Concat(ids[i+1:], ids[i:i+1]) { // The late one must not end the next round too.
+				u.add(id)
+			}
+			return
+		}
+		if err != nil {
+			u.add(id)
+		}
+	}
+}
+
 // retryLogging queues a medium if its record could not be logged.
 func (rs *Records) retryLogging(id atoll.MediumID, err error) {
 	if err != nil {
@@ -61,9 +80,7 @@ func (rs *Records) retryLogging(id atoll.MediumID, err error) {
 // StartLogRetries retries the records that could not be logged when they changed.
 func (rs *Records) StartLogRetries() (stop func() error) {
 	return periodic.Start(context.Background(), periodic.Loop(logRetryEvery, func(ctx context.Context) {
-		for _, id := range rs.unlogged.take(logRetries) {
-			rs.retryLogging(id, rs.logByID(ctx, id))
-		}
+		rs.unlogged.retry(func(id atoll.MediumID) error { return rs.logByID(ctx, id) })
 	}))
 }
 

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/retry"
@@ -32,6 +34,8 @@ const (
 	// reopenRarely is added to that while nodes are down: a try is then slow, likely to
 	// fail, and keeps the medium from being removed meanwhile.
 	reopenRarely = time.Minute
+	// maxParallelReopens media are reopened at a time, so that they share their flushes.
+	maxParallelReopens = 64
 )
 
 // mediumFailure says why a medium is down.
@@ -40,6 +44,8 @@ type mediumFailure struct {
 	kind  catalog.MediumKind
 	err   error
 	retry time.Time // retry is when to reopen the medium. It is zero while the medium is open and stalled.
+
+	openTimedOut bool // An open has failed for lack of time.
 }
 
 // failureLog has the media that are down at this server.
@@ -48,13 +54,20 @@ type failureLog struct {
 	down map[atoll.MediumID]mediumFailure
 }
 
-func (l *failureLog) set(rec catalog.Medium, err error, retry time.Time) {
+func (l *failureLog) set(rec catalog.Medium, f mediumFailure) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.down == nil {
 		l.down = map[atoll.MediumID]mediumFailure{}
 	}
-	l.down[rec.ID] = mediumFailure{rec.Name, rec.Kind, err, retry}
+	f.name, f.kind = rec.Name, rec.Kind
+	l.down[rec.ID] = f
+}
+
+func (l *failureLog) openTimedOut(id atoll.MediumID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.down[id].openTimedOut
 }
 
 func (l *failureLog) clear(id atoll.MediumID) {
@@ -91,7 +104,7 @@ func (v *Set) MediaProblems() []catalog.Problem {
 			Text: fmt.Sprintf("%s %q cannot be used: %v", naming.KindName(f.kind), f.name, f.err),
 			Fix:  fmt.Sprintf("the server keeps trying to open it; if all nodes are up (atoll node ls), run: atoll check %s", catalog.Operand(f.name)),
 		}
-		if f.retry.IsZero() {
+		if f.retry.IsZero() || f.openTimedOut { // A check would only add to the load.
 			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", naming.KindName(f.kind), f.name, f.err)
 			p.Fix = `writes resume by themselves; if no other problem explains the wait, check the load with "atoll top", and the server's log`
 		}
@@ -152,13 +165,13 @@ func (v *Set) noteOpen(ctx context.Context, rec catalog.Medium, err error) {
 		v.failures.clear(rec.ID)
 		return
 	}
-	v.failures.set(rec, err, time.Now().Add(reopenEvery))
+	v.failures.set(rec, mediumFailure{err: err, retry: time.Now().Add(reopenEvery), openTimedOut: errors.Is(err, atoll.ErrTimeout)})
 }
 
 // noteEnd records whether a medium is being closed because it has failed.
 func (v *Set) noteEnd(o *Handle) {
 	if err := o.failure(); err != nil && o.medium.Valid() {
-		v.failures.set(o.medium.Info(), err, time.Now())
+		v.failures.set(o.medium.Info(), mediumFailure{err: err, retry: time.Now()})
 		return
 	}
 	v.failures.clearStalled(o.id)
@@ -178,9 +191,7 @@ func (v *Set) supervise(ctx context.Context) {
 			reopening <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-reopening }()
-				for id, f := range down {
-					v.reopen(ctx, id, f)
-				}
+				v.reopenAll(ctx, down)
 			})
 		}
 	}
@@ -211,7 +222,7 @@ func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]bac
 			backlogs[o] = b
 		}
 		if waiting && now.Sub(b.since) >= stalledAfter || o.medium.Stalled() >= stalledAfter {
-			v.failures.set(o.medium.Info(), errStalled, time.Time{})
+			v.failures.set(o.medium.Info(), mediumFailure{err: errStalled})
 		} else {
 			v.failures.clearStalled(o.id)
 		}
@@ -220,6 +231,19 @@ func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]bac
 }
 
 var errStalled = errors.New("its writes do not reach the nodes")
+
+// reopenAll reopens the media that are due, some at a time.
+func (v *Set) reopenAll(ctx context.Context, down map[atoll.MediumID]mediumFailure) {
+	var g errgroup.Group
+	g.SetLimit(maxParallelReopens)
+	for id, f := range down {
+		g.Go(func() error {
+			v.reopen(ctx, id, f)
+			return nil
+		})
+	}
+	_ = g.Wait() // The goroutines return no errors.
+}
 
 // reopen finds out whether a medium is still down.
 func (v *Set) reopen(ctx context.Context, id atoll.MediumID, f mediumFailure) {

@@ -112,39 +112,23 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	defer cancel()
 	defer close(o.ready)
 	begun := time.Now()
-	var m *medium.Medium
 	err := v.ended(ctx, o)
 	if err == nil { // The key is checked before the head is changed.
 		err = v.MediumOptions().CheckKey(rec)
 	}
-	if err == nil {
-		err = v.awaitRetry(ctx, rec.ID)
-	}
 	var before catalog.Head
-	if err == nil {
-		before, err = v.admitOpen(ctx, rec.ID)
+	if err == nil { // Each open costs an epoch and a fence at every replica, and clients ask again at once.
+		isRetry := v.failures.openTimedOut(rec.ID) && !v.IsForced(rec.ID)
+		err = v.nodes.Retries().Attempt(ctx, isRetry, func() (err error) {
+			if before, err = v.admitOpen(ctx, rec.ID); err == nil {
+				err = v.openMedium(ctx, o, rec, before)
+			}
+			return err
+		})
 	}
-	if err == nil {
-		opts := v.MediumOptions()
-		opts.Force, opts.Patient = v.IsForced(rec.ID), v.waitsForQuorum(rec)
-		opts.MinReplicas = settings.MinReplicas
-		opts.Trashed = rec.State == catalog.MediumTrashed // Lookups by name never return a trashed medium.
-		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && !before.Process.IsZero() && !before.Clean {
-			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name, MediumKind: rec.Kind})
-		} else if errors.Is(err, atoll.ErrBusy) {
-			err = moved{err}
-		}
+	if o.medium != nil {
+		defer v.loading.Delete(o.medium)
 	}
-	if err == nil {
-		o.medium = m
-		v.loading.Store(m, nil)
-		defer v.loading.Delete(m)
-		if err = v.openVolume(ctx, o, rec); err != nil {
-			err = errors.Join(err, m.Close(ctx))
-			v.unreleased.Store(o.id, m.Epoch())
-		}
-	}
-	v.noteRetry(rec.ID, err)
 	err = v.explainUnverified(rec, err)
 	v.noteOpen(ctx, rec, err)
 	err = v.explainDamage(ctx, rec, err)
@@ -166,29 +150,35 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		}
 		return
 	}
-	if name := naming.GoneName(m.Info()).Name; name != o.name { // The record has changed since rec was read.
+	if name := naming.GoneName(o.medium.Info()).Name; name != o.name { // The record has changed since rec was read.
 		o.name = name
 	}
 	v.wg.Go(func() { v.watch(o) })
 }
 
-// awaitRetry makes an open wait for the retry budget if the last one timed out. Each costs an epoch and a fence at every
-// replica, and clients ask again at once.
-func (v *Set) awaitRetry(ctx context.Context, id atoll.MediumID) error {
-	if _, again := v.unopened.Load(id); !again || v.IsForced(id) {
-		return nil
+// openMedium opens a medium's log and then its contents. before is its head. It leaves the log in v.loading.
+func (v *Set) openMedium(ctx context.Context, o *Handle, rec catalog.Medium, before catalog.Head) error {
+	opts := v.MediumOptions()
+	opts.Force, opts.Patient = v.IsForced(rec.ID), v.waitsForQuorum(rec)
+	opts.MinReplicas = settings.MinReplicas
+	opts.Trashed = rec.State == catalog.MediumTrashed // Lookups by name never return a trashed medium.
+	m, err := medium.Open(ctx, opts, rec.ID)
+	if errors.Is(err, atoll.ErrBusy) {
+		return moved{err}
 	}
-	return v.nodes.Retries().Wait(ctx)
-}
-
-// noteRetry records the outcome of an open for awaitRetry. A medium that lacks replicas does not count: it can fail for
-// days, and would use up the retries of the others.
-func (v *Set) noteRetry(id atoll.MediumID, err error) {
-	if errors.Is(err, atoll.ErrTimeout) {
-		v.unopened.Store(id, nil)
-	} else if _, again := v.unopened.LoadAndDelete(id); again && err == nil {
-		v.nodes.Retries().Succeeded()
+	if err != nil {
+		return err
 	}
+	if !before.Process.IsZero() && !before.Clean {
+		v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name, MediumKind: rec.Kind})
+	}
+	o.medium = m
+	v.loading.Store(m, nil)
+	if err = v.openVolume(ctx, o, rec); err != nil {
+		err = errors.Join(err, m.Close(ctx))
+		v.unreleased.Store(o.id, m.Epoch())
+	}
+	return err
 }
 
 // openVolume opens the pages and the engine of a medium whose log is open.

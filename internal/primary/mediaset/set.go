@@ -108,7 +108,6 @@ type Set struct {
 	loading  sync.Map // Its keys are the *medium.Medium whose contents are being opened.
 
 	unreleased sync.Map // It maps the ID of each medium whose close has failed to the epoch that it had.
-	unopened   sync.Map // Its keys are the IDs of the media whose last open has failed for want of nodes or time.
 }
 
 // New returns an empty set, and registers its metrics.

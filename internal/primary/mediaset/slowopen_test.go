@@ -3,12 +3,14 @@ package mediaset
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
@@ -69,5 +71,51 @@ func TestIndexReadsAreProgress(t *testing.T) {
 		s.want(opening.Err(), nil)
 		time.Sleep(2 * OpenTimeout)
 		s.want(opening.Err(), context.DeadlineExceeded)
+	})
+}
+
+func TestOpenOutlivesItsCallers(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		rec := s.create("volume", catalog.KindVolume)
+		before, err := s.cat.Head(ctx, rec.ID)
+		s.want(err, nil)
+		s.cluster.SlowCatalog(50 * time.Millisecond)
+		for range 3 {
+			brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			_, err := s.Acquire(brief, rec)
+			cancel()
+			s.want(err, atoll.ErrTimeout)
+		}
+		s.cluster.SlowCatalog(0)
+		o := s.acquire(rec)
+		defer o.Release()
+		s.check(o.Medium().Epoch() == before.Epoch+1, "the open has begun again")
+	})
+}
+
+func TestSlowReopensHoldUpNoOther(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		quick := s.create("quick", catalog.KindVolume)
+		s.noteOpen(ctx, quick, atoll.ErrIO)
+		for i := range 15 {
+			slow := s.create(fmt.Sprint("slow", i), catalog.KindVolume)
+			s.DelayOpening(slow.ID)
+			s.noteOpen(ctx, slow, atoll.ErrIO)
+		}
+		time.Sleep(reopenEvery + 2*superviseEvery)
+		s.check(s.IsPrimary(quick.ID), "a medium waits for the opens of others")
+	})
+}
+
+// An open that has timed out points to load rather than damage, and is forgotten with its medium.
+func TestTimedOutOpen(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		rec := s.create("volume", catalog.KindVolume)
+		s.noteOpen(ctx, rec, atoll.ErrTimeout)
+		s.check(s.failures.openTimedOut(rec.ID), "the next open is no retry")
+		s.check(s.MediaProblems()[0].Code == "medium-stalled", "status calls the medium failed")
+		s.want(medium.Delete(ctx, s.MediumOptions(), rec.ID), nil)
+		time.Sleep(reopenEvery + 2*superviseEvery)
+		s.check(len(s.failures.all()) == 0, "the deleted medium is still listed")
 	})
 }

@@ -49,5 +49,7 @@
 //	H10 A replica that its node knows to be missing or damaged is in the node's next report, and its
 //	    repair begins at once. It counts until the node has it whole, or the records say that nobody needs it.
 //
+// Package stream pays for repeated requests from the retry budget, so nothing here does.
+//
 // The package does not choose nodes, and is not in the data path.
 package heal

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 const (
@@ -275,24 +276,36 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed, current atoll.Epo
 	return r.replicate(ctx, s, j)
 }
 
-// plan finds the sources and the epoch for copy.
-func (r *refiller) plan(ctx context.Context, s catalog.Sealed, current atoll.Epoch) (job, error) {
+// sources returns the other members with a usable replica, and the lowest epoch of those replicas. It fails if there is
+// none, with ErrTimeout if a member that may have one was late.
+func (r *refiller) sources(ctx context.Context, seg atoll.SegmentID, usable func(wire.SegmentInfo) bool) (from []atoll.NodeID, epoch atoll.Epoch, _ error) {
 	st := r.h.opts.Catalog.State()
-	var from []atoll.NodeID
-	var epoch atoll.Epoch
-	for _, id := range st.CopysetOf(s.Seg).Nodes {
+	none := fmt.Errorf("no node that is up has segment %v", seg)
+	for _, id := range st.CopysetOf(seg).Nodes {
 		node, err := r.h.opts.Nodes.Node(id)
 		if err != nil || id == r.id || !lives(st, id) {
 			continue
 		}
-		if c, there, _ := stream.ReplicaOn(ctx, node, s.Seg); there && c.Length >= s.Length {
+		c, there, err := stream.ReplicaOn(ctx, node, seg)
+		if errors.Is(err, atoll.ErrTimeout) {
+			none = fmt.Errorf("ask node %v for segment %v: %w", id, seg, err)
+		} else if there && usable(c) {
 			if from = append(from, id); epoch == 0 || c.Epoch < epoch {
 				epoch = c.Epoch
 			}
 		}
 	}
 	if len(from) == 0 {
-		return job{}, fmt.Errorf("no node that is up has segment %v", s.Seg)
+		return nil, 0, none
+	}
+	return from, epoch, nil
+}
+
+// plan finds the sources and the epoch for copy.
+func (r *refiller) plan(ctx context.Context, s catalog.Sealed, current atoll.Epoch) (job, error) {
+	from, epoch, err := r.sources(ctx, s.Seg, func(c wire.SegmentInfo) bool { return c.Length >= s.Length })
+	if err != nil {
+		return job{}, err
 	}
 	// A node refuses a replica under the epoch that deleted it. If that epoch is over and the segment is still recorded,
 	// only this replica was given up, and the next epoch brings it back.

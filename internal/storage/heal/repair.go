@@ -3,7 +3,6 @@ package heal
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 const (
@@ -128,11 +128,7 @@ func (r *repairer) repairMedium(ctx context.Context, segs []atoll.SegmentID) {
 			s = recorded[i]
 		}
 		repairs.Go(func() error {
-			var waits bool
-			err := f.h.withinBudget(ctx, r.lastError(seg), func() (err error) {
-				waits, err = r.repairReplica(ctx, s, head.Epoch, unsealed)
-				return err
-			})
+			waits, err := r.repairReplica(ctx, s, head.Epoch, unsealed)
 			r.note(seg, attempt{err: err})
 			if waits {
 				return errUnsettled
@@ -168,50 +164,15 @@ func (r *repairer) repairReplica(ctx context.Context, s catalog.Sealed, epoch at
 			f.h.requestRefill(f.id)
 		}
 		return errors.Is(err, atoll.ErrFenced), err
-	case unsealed && f.node.LostFile(s.Seg) && !r.hasSource(ctx, s.Seg): // Only the operator can give those writes up.
-		return false, fmt.Errorf("no node that is up has segment %v", s.Seg)
+	case unsealed && f.node.LostFile(s.Seg): // Without a source, only the operator can give those writes up.
+		_, _, err = f.sources(ctx, s.Seg, func(c wire.SegmentInfo) bool { return !c.Damaged })
+		return err == nil, err
 	case absent && unsealed:
 		return true, nil
 	}
 	_, err = f.h.opts.Nodes.MendCopy(ctx, s.Seg, f.id)
 	own, there, _ = stream.ReplicaOn(ctx, f.node, s.Seg)
 	return there && own.Damaged && !own.Sealed && err == nil, err // Its end is lost.
-}
-
-// hasSource reports whether another member has a replica that is not known to be damaged.
-func (r *repairer) hasSource(ctx context.Context, seg atoll.SegmentID) bool {
-	st := r.refill.h.opts.Catalog.State()
-	return slices.ContainsFunc(st.CopysetOf(seg).Nodes, func(id atoll.NodeID) bool {
-		node, err := r.refill.h.opts.Nodes.Node(id)
-		if err != nil || id == r.refill.id || !lives(st, id) {
-			return false
-		}
-		c, there, _ := stream.ReplicaOn(ctx, node, seg)
-		return there && !c.Damaged
-	})
-}
-
-func (r *repairer) lastError(seg atoll.SegmentID) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.attempts[seg].err
-}
-
-// withinBudget runs an attempt, and pays for it from the server's retry budget if the last one timed out. Other
-// failures come from no load, and could last long enough to leave writers nothing.
-func (h *Healer) withinBudget(ctx context.Context, last error, try func() error) error {
-	if !errors.Is(last, atoll.ErrTimeout) {
-		return try()
-	}
-	budget := h.opts.Nodes.Retries()
-	err := budget.Wait(ctx)
-	if err == nil {
-		err = try()
-	}
-	if err == nil {
-		budget.Succeeded()
-	}
-	return err
 }
 
 // note records an attempt. The next step forgets it if the replica is whole.

@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -125,6 +126,21 @@ func TestDamageBeyondRepairIsRarelyReadAgain(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		if got := h.damageOf(3); got == nil || got.Err == "" || reads.Hits() > 30 {
 			d.t.Errorf("after %d further reads the node reports %+v", reads.Hits(), got)
+		}
+	})
+}
+
+func TestLateSourceIsNotReportedAsAbsent(t *testing.T) {
+	withDamage(t, func(d *damaged) {
+		h := d.heal()
+		defer h.Close()
+		for _, id := range []atoll.NodeID{1, 2} {
+			d.Node(id).Pause()
+			defer d.Node(id).Resume()
+		}
+		r := &refiller{h: h, id: 3, node: d.Node(3)}
+		if _, err := r.plan(d.t.Context(), d.Sealed, 1); !errors.Is(err, atoll.ErrTimeout) {
+			d.t.Errorf("two nodes have the segment, but the repair says: %v", err)
 		}
 	})
 }

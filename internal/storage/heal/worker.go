@@ -264,7 +264,7 @@ func (w *worker) copyAll(ctx context.Context, jobs []job) map[atoll.SegmentID]bo
 		}
 		all.Go(func() {
 			defer func() { <-places }()
-			err := w.h.withinBudget(ctx, w.failure(j.seg).err, func() error { return w.copy(ctx, i, j) })
+			err := w.copy(ctx, i, j)
 			if err != nil {
 				w.noteFailure(ctx, j.seg, err)
 			}

@@ -42,6 +42,23 @@ func (b *RetryBudget) Allow() bool {
 	return true
 }
 
+// Attempt runs try, and pays for it first if it is a retry. Only an attempt after a timeout should count as one: other
+// failures come from no load, and can last long enough to leave the writers nothing.
+func (b *RetryBudget) Attempt(ctx context.Context, isRetry bool, try func() error) error {
+	if !isRetry {
+		return try()
+	}
+	if err := b.Wait(ctx); err != nil {
+		return err
+	}
+	ProgressOf(ctx)() // A retry that has waited long would otherwise time out at once.
+	err := try()
+	if err == nil {
+		b.Succeeded()
+	}
+	return err
+}
+
 // Wait returns once a retry may begin, or with ErrTimeout when ctx ends.
 func (b *RetryBudget) Wait(ctx context.Context) error {
 	for backoff := retry.NewBackoff(10*time.Millisecond, retryEvery); !b.Allow(); {
