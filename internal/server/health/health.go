@@ -229,13 +229,28 @@ func (s *Monitor) quorumProblem() catalog.Problem {
 		Text: "no quorum: this server is running but cannot reach a majority of the controllers, so it serves no media",
 		Fix:  `start the controllers that are down, or repair the network to them; if a majority is permanently lost: "atoll cluster recover"`,
 	}
+	known := s.membership.KnownControllers()
 	if s.opts.ExternalEtcd {
 		p.Text = "no quorum: this server is running but its etcd does not respond, so it serves no media"
 		p.Fix = `bring a majority of etcd's members back; "etcdctl endpoint health --cluster" shows them`
-	} else if known := s.membership.KnownControllers(); len(known) > 1 {
+		return p
+	}
+	if len(known) > 1 {
 		p.Text += "; the controllers were last seen at " + strings.Join(withHosts(s.cat.State(), known), ", ")
 	}
+	if allAnswer(s.cat.State(), known, s.router.Reachable) {
+		p.Fix = "all controllers answer, so their disks or processors may be saturated; check their load and their logs"
+	}
 	return p
+}
+
+// allAnswer reports whether there are addresses, and each belongs to a server that has answered its last probe.
+func allAnswer(st *catalog.State, addresses []string, reachable func(catalog.Process) (answers, known bool)) bool {
+	answering := map[string]bool{}
+	for _, p := range st.Processes {
+		answering[p.Wire], _ = reachable(p)
+	}
+	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(address string) bool { return !answering[address] })
 }
 
 // withHosts puts its host's name before each address of a server that the state knows.
