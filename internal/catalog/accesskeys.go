@@ -7,7 +7,6 @@ import (
 	"encoding/base32"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"time"
 
@@ -133,12 +132,7 @@ func (c *Catalog) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.
 	k.ID = ("AT" + base32.NewEncoding(accessKeyAlphabet).EncodeToString(random[:accessKeyIDLength]))[:accessKeyIDLength]
 	secret = hex.EncodeToString(random[accessKeyIDLength:])
 	k.Stored, k.Key, k.Rev, k.Created = []byte(secret), nil, 0, c.now()
-	for range maxRaces {
-		if err = c.putAccessKey(ctx, k, ring); !errors.Is(err, atoll.ErrConflict) {
-			break
-		}
-	}
-	if err != nil {
+	if err := retryRaces(func() error { return c.putAccessKey(ctx, k, ring) }); err != nil {
 		return AccessKey{}, "", fmt.Errorf("create an access key for user %q: %w", k.User, err)
 	}
 	k.Stored = nil
@@ -173,7 +167,7 @@ func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
 }
 
 // putAccessKey replaces the record that was read at k.Rev, wrapped with the cluster's present key.
-// It returns ErrConflict if either has changed.
+// It returns errRaced if either has changed.
 func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
 	e, err := c.Encryption(ctx)
 	if err == nil {
@@ -189,10 +183,7 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 	if k.Standby && k.Rev != 0 { // A key that returns to standby is not revoked.
 		t.Then = append(t.Then, Op{Key: k.markerKey(), Delete: true})
 	}
-	_, ok, err := c.commit(ctx, w, t)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	_, err = c.apply(ctx, w, t)
 	return err
 }
 
@@ -201,19 +192,13 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 func (c *Catalog) UpdateAccessKey(ctx context.Context, k AccessKey) error {
 	ctx, done := bound(ctx)
 	defer done()
-	_, ok, err := c.putAt(ctx, accessKeyPrefix+k.ID, k.Rev, k)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
-	if err != nil {
-		return fmt.Errorf("update access key %s: %w", k.ID, err)
-	}
-	return nil
+	_, err := c.putAt(ctx, accessKeyPrefix+k.ID, k.Rev, k)
+	return wrapf(err, "update access key %s", k.ID)
 }
 
 // WrapAccessKeys wraps every access key and the client secret with the cluster's present key, if it has one.
 func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error {
-	for range maxRaces {
+	err := retryRaces(func() error {
 		e, err := c.Encryption(ctx)
 		if err != nil || e.Key == "" {
 			return err
@@ -223,18 +208,16 @@ func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error
 			if keys[i].Key.KeyID() == e.Key {
 				continue
 			}
-			if err = c.putAccessKey(ctx, keys[i], ring); err != nil {
-				err = fmt.Errorf("wrap access key %s: %w", keys[i].ID, err)
+			if err = c.putAccessKey(ctx, keys[i], ring); err != errRaced {
+				err = wrapf(err, "wrap access key %s", keys[i].ID)
 			}
 		}
-		if err == nil {
-			err = c.wrapClientSecret(ctx, ring, e.Key)
-		}
-		if !errors.Is(err, atoll.ErrConflict) {
+		if err != nil {
 			return err
 		}
-	}
-	return fmt.Errorf("wrap the access keys: %w", atoll.ErrConflict)
+		return c.wrapClientSecret(ctx, ring, e.Key)
+	})
+	return wrapf(err, "wrap the access keys")
 }
 
 // AccessKey returns the record of a key, also of an expired one. A key that is missing or on standby is ErrNotExist.
@@ -279,16 +262,12 @@ func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
 func (c *Catalog) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, accessKeyPrefix, "", 0)
-	keys := make([]AccessKey, len(kvs))
-	for i := 0; i < len(kvs) && err == nil; i++ {
-		keys[i].Rev = kvs[i].Mod
-		err = decode(kvs[i], &keys[i])
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list access keys: %w", err)
-	}
-	return keys, nil
+	keys, err := c.readAll(ctx, Scan{Prefix: accessKeyPrefix}, func(kv KeyValue) (AccessKey, error) {
+		k, err := decodeAs[AccessKey](kv)
+		k.Rev = kv.Mod
+		return k, err
+	})
+	return keys, wrapf(err, "list access keys")
 }
 
 // removeAccessKey deletes a key that has ended only here, so that no mirror takes it for revoked.

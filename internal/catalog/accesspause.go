@@ -44,7 +44,7 @@ func (k *AccessKey) Paused(u User) bool { return u.pause.covers(k.Review) }
 // PauseAccess records an AccessPause, or widens the present one. Call it before the records are restored, and give them
 // the Review that it returns. Unless total is set, no others are paused.
 func (c *Catalog) PauseAccess(ctx context.Context, taken time.Time, total bool) (review string, _ error) {
-	p, err := changeRecord(ctx, c, keyAccessPause, nil, func(p *AccessPause, found bool) (bool, error) {
+	p, err := c.changeRecord(ctx, keyAccessPause, nil, func(p *AccessPause, found bool) (bool, error) {
 		if found && (p.Total() || !total) {
 			return false, nil
 		}

@@ -38,16 +38,10 @@ func (c *Catalog) PostponeExpiry(ctx context.Context, m Medium, until time.Time)
 	defer done()
 	note, w := *m.Trash, c.mark()
 	note.Expires, m.Trash = until, &note
-	_, ok, err := c.commit(ctx, w, Txn{
+	_, err := c.apply(ctx, w, Txn{
 		If:   []Cmp{comparing(), {Key: recordKey(m.ID), Rev: m.Rev}},
 		Then: []Op{{Key: recordKey(m.ID), Value: encode(w, m)}, {Key: trashKey(m.ID), Value: encode(w, note)}},
 		Read: []string{recordKey(m.ID)},
 	})
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
-	if err != nil {
-		return fmt.Errorf("postpone the expiry of %q: %w", m.Name, err)
-	}
-	return nil
+	return wrapf(err, "postpone the expiry of %q", m.Name)
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"time"
-
-	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // From format level 7 on, the leader keeps the webhook's progress under /atoll/1/alerts:
@@ -53,10 +51,7 @@ func (c *Catalog) AlertLog(ctx context.Context) (l AlertLog, err error) {
 func (c *Catalog) SaveAlertLog(ctx context.Context, l *AlertLog) error {
 	ctx, done := bound(ctx)
 	defer done()
-	res, ok, err := c.putAt(ctx, keyAlerts, l.Rev, l)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	res, err := c.putAt(ctx, keyAlerts, l.Rev, l)
 	if err != nil {
 		return fmt.Errorf("save the webhook's alerts: %w", err)
 	}

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Authorities tells whose certificates the cluster takes, from the first time on that
@@ -90,24 +88,13 @@ func (c *Catalog) SetAuthorities(ctx context.Context, a Authorities) error {
 	w := c.mark()
 	t := Txn{If: []Cmp{{Key: keyAuthorities, Rev: a.Rev}}, Read: []string{keyAuthorities}}
 	if a.Leaked && len(a.All()) == 1 {
-		kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
-		if err != nil {
+		if err := c.dropSecrets(ctx, &t); err != nil {
 			return fmt.Errorf("set CAs: %w", err)
-		}
-		for _, kv := range kvs {
-			t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
 		}
 	}
 	t.Then = append(t.Then, Op{Key: keyAuthorities, Value: encode(w, a)})
-	res, ok, err := c.commit(ctx, w, t)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
-	if err != nil {
-		return fmt.Errorf("set CAs: %w", err)
-	}
-	c.await(ctx, res.Rev)
-	return nil
+	_, err := c.applyToState(ctx, w, t)
+	return wrapf(err, "set CAs")
 }
 
 // Outdated lists the users whose newest certificate is from before a time.

@@ -94,7 +94,7 @@ func (c *Catalog) RebindAccessKey(ctx context.Context, id string, bucket atoll.M
 			return err
 		}
 		k.BucketID = bucket
-		if _, ok, err := c.putAt(ctx, accessKeyPrefix+id, k.Rev, k); ok || err != nil {
+		if _, err := c.putAt(ctx, accessKeyPrefix+id, k.Rev, k); err != errRaced {
 			return err
 		}
 	}

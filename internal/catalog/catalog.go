@@ -123,13 +123,12 @@ func (c *Catalog) Init(ctx context.Context, want Cluster) (Cluster, error) {
 	if want.Created.IsZero() {
 		want.Created = now()
 	}
-	res, ok, err := c.putAt(ctx, keyCluster, 0, want)
+	res, err := c.putStateAt(ctx, keyCluster, 0, want)
 	switch {
-	case err != nil:
-		return Cluster{}, fmt.Errorf("record cluster %v: %w", want.ID, err)
-	case ok:
-		c.await(ctx, res.Rev)
+	case err == nil:
 		return want, nil
+	case err != errRaced:
+		return Cluster{}, fmt.Errorf("record cluster %v: %w", want.ID, err)
 	}
 	var have Cluster
 	if err := decode(res.Got[0], &have); err != nil {

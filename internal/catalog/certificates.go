@@ -109,46 +109,33 @@ func (c *Catalog) changeCertificate(ctx context.Context, n Certificate, change f
 	ctx, done := bound(ctx)
 	defer done()
 	key := certPrefix + n.Subject()
-	fail := func(err error) (Certificate, error) {
-		return Certificate{}, fmt.Errorf("certificate of %s: %w", n.Subject(), err)
-	}
-	for range maxRaces {
-		got, err := c.read(ctx, key)
+	have, err := retryRacesFor(func() (have Certificate, err error) {
+		rev, err := c.readOptional(ctx, key, &have)
 		if err != nil {
-			return fail(err)
+			return have, err
 		}
-		have := Certificate{Server: n.Server, User: n.User}
-		if got[0].Mod != 0 {
-			if have, err = decodeCertificate(got[0]); err != nil {
-				return fail(err)
-			}
+		if rev == 0 {
+			have.Server, have.User = n.Server, n.User
 		}
 		secrets, err := change(&have)
 		if err != nil {
-			return fail(err)
+			return have, err
 		}
 		w := c.mark()
-		t := Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Value: encode(w, have)}}, Read: []string{key}}
+		t := Txn{If: []Cmp{{Key: key, Rev: rev}}, Then: []Op{{Key: key, Value: encode(w, have)}}, Read: []string{key}}
 		if secrets {
-			kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
-			if err != nil {
-				return fail(err)
-			}
-			for _, kv := range kvs {
-				t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
+			if err := c.dropSecrets(ctx, &t); err != nil {
+				return have, err
 			}
 		}
-		res, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return fail(err)
-		}
-		if ok {
-			c.await(ctx, res.Rev)
-			have.Rev = res.Rev
-			return have, c.dropCertificates(ctx)
-		}
+		res, err := c.applyToState(ctx, w, t)
+		have.Rev = res.Rev
+		return have, err
+	})
+	if err != nil {
+		return Certificate{}, fmt.Errorf("certificate of %s: %w", n.Subject(), err)
 	}
-	return fail(atoll.ErrConflict)
+	return have, c.dropCertificates(ctx)
 }
 
 // keepExpired is how long certificates are listed that have expired: clocks differ.
@@ -161,7 +148,7 @@ func (c *Catalog) dropCertificates(ctx context.Context) error {
 			continue
 		}
 		key := certPrefix + subject
-		if _, err := c.deleteAt(ctx, key, old.Rev); err != nil {
+		if err := c.deleteAt(ctx, key, old.Rev); err != nil {
 			return fmt.Errorf("forget certificate of %s, which has expired: %w", subject, err)
 		}
 	}

@@ -206,7 +206,7 @@ func (c *Catalog) SetNodeLabel(ctx context.Context, id atoll.NodeID, label strin
 }
 
 func (c *Catalog) changeNodeClass(ctx context.Context, id atoll.NodeID, change func(*Node)) error {
-	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
+	_, err := c.changeRecord(ctx, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
 		}
@@ -216,17 +216,14 @@ func (c *Catalog) changeNodeClass(ctx context.Context, id atoll.NodeID, change f
 		change(n)
 		return true, nil
 	})
-	if err != nil {
-		return fmt.Errorf("set the class of node %v: %w", id, err)
-	}
-	return nil
+	return wrapf(err, "set the class of node %v", id)
 }
 
 // SetCopysetClass stores set.Class. It does nothing if the copyset has changed since it was read.
 func (c *Catalog) SetCopysetClass(ctx context.Context, set Copyset) error {
 	ctx, done := bound(ctx)
 	defer done()
-	if _, err := c.replaceKey(ctx, KeyValue{Key: copysetKey(set.ID), Mod: set.Rev}, set); err != nil {
+	if _, err := c.putStateAt(ctx, copysetKey(set.ID), set.Rev, set); err != nil && err != errRaced {
 		return fmt.Errorf("set the class of copyset %v: %w", set.ID, err)
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/clock"
 )
 
@@ -27,13 +26,9 @@ func (c *Catalog) RecordTime(ctx context.Context) (jumped time.Duration, err err
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	res, ok, err := c.putAt(ctx, keyClock, rev, next)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	_, err = c.putStateAt(ctx, keyClock, rev, next)
 	if err != nil {
 		return 0, fmt.Errorf("record the cluster's time: %w", err)
 	}
-	c.await(ctx, res.Rev)
 	return jumped, nil
 }

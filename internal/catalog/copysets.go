@@ -20,40 +20,30 @@ func (c *Catalog) EnsureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copy
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		set, ok, err := c.ensureCopyset(ctx, sorted)
-		if err != nil {
-			return Copyset{}, fmt.Errorf("make copyset of nodes %v: %w", sorted, err)
-		}
-		if ok {
-			return set, nil
-		}
-	}
-	return Copyset{}, fmt.Errorf("make copyset of nodes %v: %w", sorted, atoll.ErrConflict)
+	set, err := retryRacesFor(func() (Copyset, error) { return c.ensureCopyset(ctx, sorted) })
+	return set, wrapf(err, "make copyset of nodes %v", sorted)
 }
 
-func (c *Catalog) ensureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, bool, error) {
+func (c *Catalog) ensureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, error) {
 	got, err := c.read(ctx, membersKey(nodes), keyLastSet)
 	if err != nil {
-		return Copyset{}, false, err
+		return Copyset{}, err
 	}
 	if got[0].Mod != 0 {
 		var id atoll.CopysetID
 		if err := decode(got[0], &id); err != nil {
-			return Copyset{}, false, err
+			return Copyset{}, err
 		}
 		return c.retire(ctx, id, false)
 	}
 	var last atoll.CopysetID
-	if got[1].Mod != 0 {
-		if err := decode(got[1], &last); err != nil {
-			return Copyset{}, false, err
-		}
+	if err := decodeOptional(got[1], &last); err != nil {
+		return Copyset{}, err
 	}
 	return c.newCopyset(ctx, Copyset{ID: last + 1, Nodes: nodes, Version: 1}, got[1].Mod)
 }
 
-func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (Copyset, bool, error) {
+func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (Copyset, error) {
 	w := c.mark()
 	t := Txn{
 		If: []Cmp{{Key: keyLastSet, Rev: lastRev}, {Key: membersKey(set.Nodes)}},
@@ -70,18 +60,19 @@ func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (C
 	}
 	res, ok, err := c.commit(ctx, w, t)
 	if err != nil {
-		return Copyset{}, false, err
+		return Copyset{}, err
 	}
 	for i, kv := range res.Got[1:] {
 		if kv.Mod == 0 {
-			return Copyset{}, false, fmt.Errorf("node %v: %w", set.Nodes[i], atoll.ErrNotExist)
+			return Copyset{}, fmt.Errorf("node %v: %w", set.Nodes[i], atoll.ErrNotExist)
 		}
 	}
-	if ok {
-		set.Rev = res.Rev
-		c.await(ctx, res.Rev)
+	if !ok {
+		return Copyset{}, errRaced
 	}
-	return set, ok, nil
+	set.Rev = res.Rev
+	c.await(ctx, res.Rev)
+	return set, nil
 }
 
 // RetireCopyset says whether a copyset takes no new segments. What it holds
@@ -89,43 +80,35 @@ func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (C
 func (c *Catalog) RetireCopyset(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		set, ok, err := c.retire(ctx, id, retired)
-		if err != nil {
-			return Copyset{}, fmt.Errorf("retire copyset %v: %w", id, err)
-		}
-		if ok {
-			return set, nil
-		}
-	}
-	return Copyset{}, fmt.Errorf("retire copyset %v: %w", id, atoll.ErrConflict)
+	set, err := retryRacesFor(func() (Copyset, error) { return c.retire(ctx, id, retired) })
+	return set, wrapf(err, "retire copyset %v", id)
 }
 
-// retire sets Retired; false if the record changed meanwhile.
-func (c *Catalog) retire(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, bool, error) {
+// retire sets Retired; errRaced if the record changed meanwhile.
+func (c *Catalog) retire(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
 	got, err := c.read(ctx, copysetKey(id))
 	if err != nil {
-		return Copyset{}, false, err
+		return Copyset{}, err
 	}
 	if got[0].Mod == 0 {
-		return Copyset{}, false, fmt.Errorf("copyset %v: %w", id, atoll.ErrNotExist)
+		return Copyset{}, fmt.Errorf("copyset %v: %w", id, atoll.ErrNotExist)
 	}
 	var set Copyset
 	if err := decode(got[0], &set); err != nil {
-		return Copyset{}, false, err
+		return Copyset{}, err
 	}
 	set.Rev = got[0].Mod
 	if len(set.Moves) > 0 && !retired {
-		return Copyset{}, false, fmt.Errorf("a member is being replaced: %w", atoll.ErrBusy)
+		return Copyset{}, fmt.Errorf("a member is being replaced: %w", atoll.ErrBusy)
 	}
 	if !retired && !set.takesReplicas() { // It was split after the caller had read the index.
-		return Copyset{}, false, nil
+		return Copyset{}, errRaced
 	}
 	if set.Retired == retired {
 		c.await(ctx, set.Rev)
-		return set, true, nil
+		return set, nil
 	}
 	set.Retired = retired
-	ok, err := c.replaceKey(ctx, got[0], set)
-	return set, ok, err
+	_, err = c.putStateAt(ctx, got[0].Key, got[0].Mod, set)
+	return set, err
 }

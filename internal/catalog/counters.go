@@ -77,34 +77,22 @@ func (c *Catalog) PutCounter(ctx context.Context, s *Session, id atoll.NodeID, c
 	ctx, done := bound(ctx)
 	defer done()
 	counter.At = now()
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: counterKey(id), Rev: counter.Rev}, {Key: serveKey(id), Rev: registered}},
-		Then: []Op{{Key: counterKey(id), Value: encode(w, counter)}},
-		Read: []string{counterKey(id)},
-	})
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	res, err := c.putStateAt(ctx, counterKey(id), counter.Rev, counter, Cmp{Key: serveKey(id), Rev: registered})
 	if err != nil {
 		return Counter{}, fmt.Errorf("write the counter of node %v: %w", id, err)
 	}
-	c.await(ctx, res.Rev)
 	counter.Rev = res.Rev
 	return counter, nil
 }
 
 // MarkCurrent records that a node no longer counts as reverted. Unless complete is 0, the node had all its replicas in that generation.
 func (c *Catalog) MarkCurrent(ctx context.Context, id atoll.NodeID, complete int64) error {
-	_, err := changeRecord(ctx, c, counterKey(id), nil, func(counter *Counter, _ bool) (bool, error) {
+	_, err := c.changeRecord(ctx, counterKey(id), nil, func(counter *Counter, _ bool) (bool, error) {
 		before := *counter
 		counter.Reverted, counter.Complete = false, max(counter.Complete, complete)
 		return *counter != before, nil
 	})
-	if err != nil {
-		return fmt.Errorf("record that node %v is current: %w", id, err)
-	}
-	return nil
+	return wrapf(err, "record that node %v is current", id)
 }
 
 // CounterIsDue reports whether any node has come or gone since a node's counter last advanced. The node's server then

@@ -85,17 +85,3 @@ func (c *Catalog) ClearDefect(ctx context.Context, k DefectKey) error {
 	}
 	return c.removeRecord(ctx, defectKey(k))
 }
-
-// changeState commits a transaction whose condition may fail, and waits for State to show it.
-func (c *Catalog) changeState(ctx context.Context, w string, t Txn) error {
-	ctx, done := bound(ctx)
-	defer done()
-	res, ok, err := c.commit(ctx, w, t)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", t.Then[0].Key, err)
-	}
-	if ok {
-		c.await(ctx, res.Rev)
-	}
-	return nil
-}

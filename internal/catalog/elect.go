@@ -134,12 +134,9 @@ func (c *Catalog) Abdicate(ctx context.Context, s *Session, name string) error {
 		if err = decode(got[0], &by); err != nil || by.Process != s.ID() {
 			return err
 		}
-		_, err = c.deleteAt(ctx, key, got[0].Mod)
+		err = c.deleteAt(ctx, key, got[0].Mod)
 	}
-	if err != nil {
-		return fmt.Errorf("resign as %s: %w", name, err)
-	}
-	return nil
+	return wrapf(err, "resign as %s", name)
 }
 
 // Valid reports whether the office is still held, as Session.Valid does.
@@ -152,9 +149,6 @@ func (l *Leadership) Lost() <-chan struct{} { return l.s.Lost() }
 func (l *Leadership) Resign(ctx context.Context) error {
 	ctx, done := bound(ctx)
 	defer done()
-	_, err := l.c.deleteAt(ctx, l.key, l.rev)
-	if err != nil {
-		return fmt.Errorf("resign %s: %w", strings.TrimPrefix(l.key, electPrefix), err)
-	}
-	return nil
+	err := l.c.deleteAt(ctx, l.key, l.rev)
+	return wrapf(err, "resign %s", strings.TrimPrefix(l.key, electPrefix))
 }

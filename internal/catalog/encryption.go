@@ -89,16 +89,12 @@ func (c *Catalog) EnableEncryption(ctx context.Context, id crypt.KeyID) (Encrypt
 func (c *Catalog) putEncryption(ctx context.Context, e Encryption) error {
 	ctx, done := bound(ctx)
 	defer done()
-	res, ok, err := c.putAt(ctx, keyEncryption, e.Rev, e)
-	if err != nil {
-		return err
-	}
-	if !ok {
+	res, err := c.putStateAt(ctx, keyEncryption, e.Rev, e)
+	if err == errRaced {
 		c.await(ctx, res.Got[0].Mod)
 		return ErrKeyChanged
 	}
-	c.await(ctx, res.Rev)
-	return nil
+	return err
 }
 
 // keyInForce returns a transaction condition that the cluster key is unchanged. It fails with ErrKeyChanged unless key
@@ -153,32 +149,21 @@ func (c *Catalog) addKey(ctx context.Context, id atoll.MediumID, key crypt.Wrapp
 func (c *Catalog) changeKey(ctx context.Context, id atoll.MediumID, cond Cmp, change func(*Medium) (bool, error)) (changed bool, err error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	changed, err = retryRacesFor(func() (bool, error) {
 		m, kv, err := c.medium(ctx, id)
-		if err == nil {
-			changed, err = change(&m)
-		}
 		if err != nil {
-			return false, fmt.Errorf("change the key of medium %v: %w", id, err)
+			return false, err
 		}
-		if !changed {
-			return false, nil
+		if changed, err := change(&m); err != nil || !changed {
+			return false, err
 		}
-		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
-			If: []Cmp{{Key: kv.Key, Rev: kv.Mod}, cond}, Then: []Op{{Key: kv.Key, Value: encode(w, m)}}, Read: []string{kv.Key},
-		})
-		if err == nil && !ok && res.Got[0].Mod == kv.Mod {
+		res, err := c.putAt(ctx, kv.Key, kv.Mod, m, cond)
+		if err == errRaced && res.Got[0].Mod == kv.Mod {
 			err = ErrKeyChanged
 		}
-		if err != nil {
-			return false, fmt.Errorf("change the key of medium %v: %w", id, err)
-		}
-		if ok {
-			return true, nil
-		}
-	}
-	return false, fmt.Errorf("change the key of medium %v: %w", id, atoll.ErrConflict)
+		return true, err
+	})
+	return changed, wrapf(err, "change the key of medium %v", id)
 }
 
 // BeginRotation makes another key the cluster's, in the record that was read as e. The caller has made sure
@@ -249,19 +234,7 @@ func (c *Catalog) FinishRotation(ctx context.Context, ring *crypt.Keyring) (chan
 
 // EachRecord calls fn for every medium, in whatever state, that exists throughout the call.
 func (c *Catalog) EachRecord(ctx context.Context, fn func(Medium) error) error {
-	_, err := c.walk(ctx, Scan{Prefix: recordPrefix}, false, func(page []KeyValue) error {
-		for _, kv := range page {
-			m, err := decodeMedium(kv)
-			if err == nil {
-				err = fn(m)
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return err
+	return c.each(ctx, recordPrefix, decodeMedium, fn)
 }
 
 // Encrypted reports whether what is written to the medium is encrypted.

@@ -70,10 +70,7 @@ func (c *Catalog) Note(ctx context.Context, events ...Event) error {
 		puts = append(puts, Op{Key: fmt.Sprintf("%s%s%s%02x", eventPrefix, EventID(e.Time), w[2:], i), Value: encode(w, e)})
 	}
 	_, _, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: puts[0].Key}}, Then: puts, Read: []string{puts[0].Key}})
-	if err != nil {
-		return fmt.Errorf("record events: %w", err)
-	}
-	return nil
+	return wrapf(err, "record events")
 }
 
 // EventID returns what the IDs of events since t are not less than.

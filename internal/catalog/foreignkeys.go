@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"unicode"
@@ -55,7 +54,7 @@ func (c *Catalog) addForeignKey(ctx context.Context, k AccessKey, ring *crypt.Ke
 	if err := c.admitAccessKey(ctx, k.User); err != nil {
 		return err
 	}
-	for range maxRaces {
+	return retryRaces(func() error {
 		got, err := c.read(ctx, accessKeyPrefix+k.ID)
 		if err != nil {
 			return err
@@ -63,9 +62,6 @@ func (c *Catalog) addForeignKey(ctx context.Context, k AccessKey, ring *crypt.Ke
 		if got[0].Mod != 0 {
 			return fmt.Errorf("the ID %s: %w", k.ID, atoll.ErrExist)
 		}
-		if err := c.putAccessKey(ctx, k, ring); !errors.Is(err, atoll.ErrConflict) {
-			return err
-		}
-	}
-	return atoll.ErrConflict
+		return c.putAccessKey(ctx, k, ring)
+	})
 }

@@ -26,67 +26,60 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 func (c *Catalog) putCopyset(ctx context.Context, set Copyset, restored bool) error {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		got, err := c.read(ctx, copysetKey(set.ID), membersKey(set.Nodes), keyLastSet)
+	return wrapf(retryRaces(func() error { return c.tryPutCopyset(ctx, set, restored) }), "record copyset %v", set.ID)
+}
+
+func (c *Catalog) tryPutCopyset(ctx context.Context, set Copyset, restored bool) error {
+	got, err := c.read(ctx, copysetKey(set.ID), membersKey(set.Nodes), keyLastSet)
+	if err != nil {
+		return err
+	}
+	w := c.mark()
+	next := Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version + 1, Data: set.Data}
+	t := Txn{If: []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}}, Read: []string{got[0].Key, keyRestored}}
+	if restored {
+		t.If = append(t.If, comparing())
+	}
+	var old Copyset
+	if got[0].Mod != 0 {
+		if err := decode(got[0], &old); err != nil {
+			return err
+		}
+		next.Version, next.Retired = max(next.Version, old.Version+1), old.Retired
+		next.Data, next.Part, next.Splits = old.Data, old.Part, old.Splits
+	}
+	var last atoll.CopysetID
+	if got[2].Mod == 0 || decode(got[2], &last) == nil && last < set.ID { // An earlier restore of this backup gave it out.
+		t.If = append(t.If, Cmp{Key: keyLastSet, Rev: got[2].Mod})
+		t.Then = append(t.Then, Op{Key: keyLastSet, Value: encode(w, set.ID)})
+	}
+	var of atoll.CopysetID
+	if err := decodeOptional(got[1], &of); err != nil {
+		return err
+	}
+	switch {
+	case !next.takesReplicas():
+		next.Retired = true
+	case got[1].Mod == 0:
+		t.Then = append(t.Then, Op{Key: got[1].Key, Value: encode(w, set.ID)})
+	case of != set.ID: // two sets with the same members: one takes no new segments
+		next.Retired = true
+	}
+	if key := membersKey(old.Nodes); got[0].Mod != 0 && key != got[1].Key {
+		index, err := c.read(ctx, key)
 		if err != nil {
-			return fmt.Errorf("record copyset %v: %w", set.ID, err)
+			return err
 		}
-		w := c.mark()
-		next := Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version + 1, Data: set.Data}
-		t := Txn{If: []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}}, Read: []string{got[0].Key, keyRestored}}
-		if restored {
-			t.If = append(t.If, comparing())
-		}
-		var old Copyset
-		if got[0].Mod != 0 {
-			if err := decode(got[0], &old); err != nil {
-				return err
-			}
-			next.Version, next.Retired = max(next.Version, old.Version+1), old.Retired
-			next.Data, next.Part, next.Splits = old.Data, old.Part, old.Splits
-		}
-		var last atoll.CopysetID
-		if got[2].Mod == 0 || decode(got[2], &last) == nil && last < set.ID { // An earlier restore of this backup gave it out.
-			t.If = append(t.If, Cmp{Key: keyLastSet, Rev: got[2].Mod})
-			t.Then = append(t.Then, Op{Key: keyLastSet, Value: encode(w, set.ID)})
-		}
-		var of atoll.CopysetID
-		if got[1].Mod != 0 {
-			if err := decode(got[1], &of); err != nil {
-				return err
-			}
-		}
-		switch {
-		case !next.takesReplicas():
-			next.Retired = true
-		case got[1].Mod == 0:
-			t.Then = append(t.Then, Op{Key: got[1].Key, Value: encode(w, set.ID)})
-		case of != set.ID: // two sets with the same members: one takes no new segments
-			next.Retired = true
-		}
-		if key := membersKey(old.Nodes); got[0].Mod != 0 && key != got[1].Key {
-			index, err := c.read(ctx, key)
-			if err != nil {
-				return fmt.Errorf("record copyset %v: %w", set.ID, err)
-			}
-			if index[0].Mod != 0 && decode(index[0], &of) == nil && of == set.ID {
-				t.Then = append(t.Then, Op{Key: key, Delete: true})
-			}
-		}
-		t.Then = append(t.Then, Op{Key: got[0].Key, Value: encode(w, next)})
-		res, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return fmt.Errorf("record copyset %v: %w", set.ID, err)
-		}
-		if ok {
-			c.await(ctx, res.Rev)
-			return nil
-		}
-		if restored && res.Got[1].Mod == 0 {
-			return fmt.Errorf("record copyset %v: %w", set.ID, errCompared)
+		if index[0].Mod != 0 && decode(index[0], &of) == nil && of == set.ID {
+			t.Then = append(t.Then, Op{Key: key, Delete: true})
 		}
 	}
-	return fmt.Errorf("record copyset %v: %w", set.ID, atoll.ErrConflict)
+	t.Then = append(t.Then, Op{Key: got[0].Key, Value: encode(w, next)})
+	res, err := c.applyToState(ctx, w, t)
+	if err == errRaced && restored && res.Got[1].Mod == 0 {
+		return errCompared
+	}
+	return err
 }
 
 // errCompared: another process has done it.
@@ -111,31 +104,26 @@ func (c *Catalog) putFoundHead(ctx context.Context, h Head, merge func(found, ol
 	defer done()
 	h.Process, h.SoleWriter, h.Keys, h.Kept, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0, 0
 	h.Summary = nil
-	for range maxRaces {
+	err := retryRaces(func() error {
 		got, err := c.read(ctx, headKey(h.Medium))
 		if err != nil {
-			return fmt.Errorf("record head of medium %v: %w", h.Medium, err)
+			return err
 		}
 		if old, err := decodeHead(got[0]); err == nil {
 			h = merge(h, old)
 		}
 		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
+		res, err := c.apply(ctx, w, Txn{
 			If:   []Cmp{comparing(), {Key: got[0].Key, Rev: got[0].Mod}},
 			Then: []Op{{Key: got[0].Key, Value: encode(w, h)}},
 			Read: []string{got[0].Key, keyRestored},
 		})
-		if err != nil {
-			return fmt.Errorf("record head of medium %v: %w", h.Medium, err)
+		if err == errRaced && res.Got[1].Mod == 0 {
+			return errCompared
 		}
-		if ok {
-			return nil
-		}
-		if res.Got[1].Mod == 0 {
-			return fmt.Errorf("record head of medium %v: %w", h.Medium, errCompared)
-		}
-	}
-	return fmt.Errorf("record head of medium %v: %w", h.Medium, atoll.ErrConflict)
+		return err
+	})
+	return wrapf(err, "record head of medium %v", h.Medium)
 }
 
 // past returns a found head that continues after the backup's. The backup may have registered segments
@@ -178,15 +166,8 @@ func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 func (c *Catalog) PutFoundProps(ctx context.Context, m Medium) error {
 	ctx, done := bound(ctx)
 	defer done()
-	w, key := c.mark(), recordKey(m.ID)
-	_, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: m.Rev}, comparing()}, Then: []Op{{Key: key, Value: encode(w, m)}}, Read: []string{key}})
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
-	if err != nil {
-		return fmt.Errorf("update medium %q: %w", m.Name, err)
-	}
-	return nil
+	_, err := c.putAt(ctx, recordKey(m.ID), m.Rev, m, comparing())
+	return wrapf(err, "update medium %q", m.Name)
 }
 
 // YieldName frees a live medium's name for a newer claim. The medium gets a name as from PutFoundMedium.
@@ -267,12 +248,9 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 	if m.Parent != nil {
 		t.Then = append(t.Then, Op{Key: clonePinKey(*m.Parent, m.ID), Value: encode(w, nil)})
 	}
-	res, ok, err := c.commit(ctx, w, t)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-		if slices.ContainsFunc(res.Got, func(kv KeyValue) bool { return kv.Key == nameKey(m.Name) && kv.Mod != 0 }) {
-			err = atoll.ErrExist
-		}
+	res, err := c.apply(ctx, w, t)
+	if err == errRaced && slices.ContainsFunc(res.Got, func(kv KeyValue) bool { return kv.Key == nameKey(m.Name) && kv.Mod != 0 }) {
+		err = atoll.ErrExist
 	}
 	if err != nil {
 		return Medium{}, fmt.Errorf("record medium %q: %w", m.Name, err)
@@ -287,10 +265,10 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 func (c *Catalog) EndCompare(ctx context.Context, searched int64) error {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	err := retryRaces(func() error {
 		got, err := c.read(ctx, keyRestored, keyRecovery, keyLastNode)
 		if err != nil {
-			return fmt.Errorf("record that the metadata were compared with the nodes: %w", err)
+			return err
 		}
 		if got[0].Mod == 0 {
 			c.await(ctx, got[1].Mod)
@@ -304,18 +282,12 @@ func (c *Catalog) EndCompare(ctx context.Context, searched int64) error {
 			return err
 		}
 		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
+		_, err = c.applyToState(ctx, w, Txn{
 			If:   []Cmp{{Key: keyRestored, Rev: got[0].Mod}, {Key: keyRecovery, Rev: got[1].Mod}, {Key: keyLastNode, Rev: got[2].Mod}},
 			Then: []Op{{Key: keyRecovery, Value: encode(w, r)}, {Key: keyRestored, Delete: true}},
 			Read: []string{keyRecovery},
 		})
-		if err != nil {
-			return fmt.Errorf("record that the metadata were compared with the nodes: %w", err)
-		}
-		if ok {
-			c.await(ctx, res.Rev)
-			return nil
-		}
-	}
-	return fmt.Errorf("record that the metadata were compared with the nodes: %w", atoll.ErrConflict)
+		return err
+	})
+	return wrapf(err, "record that the metadata were compared with the nodes")
 }

@@ -65,53 +65,47 @@ func (c *Catalog) AcquireDeleting(ctx context.Context, id atoll.MediumID, s *Ses
 func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states ...MediumState) (Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	h, err := retryRacesFor(func() (Head, error) {
 		if err := c.State().Reconciled(); err != nil {
-			return Head{}, fmt.Errorf("acquire medium %v: %w", id, err)
+			return Head{}, err
 		}
-		h, ok, err := c.tryAcquire(ctx, id, s, idle, states)
-		if err != nil {
-			return Head{}, fmt.Errorf("acquire medium %v: %w", id, err)
-		}
-		if ok {
-			return h, nil
-		}
-	}
-	return Head{}, fmt.Errorf("acquire medium %v: %w", id, atoll.ErrConflict)
+		return c.tryAcquire(ctx, id, s, idle, states)
+	})
+	return h, wrapf(err, "acquire medium %v", id)
 }
 
 // tryAcquire takes ownership if nothing changes between looking and taking;
-// false if something did.
-func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states []MediumState) (Head, bool, error) {
+// errRaced if something did.
+func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states []MediumState) (Head, error) {
 	got, err := c.read(ctx, headKey(id), recordKey(id), keyGeneration)
 	if err != nil {
-		return Head{}, false, err
+		return Head{}, err
 	}
 	h, err := decodeHeadIn(got[0], got[2])
 	if err != nil {
-		return Head{}, false, err
+		return Head{}, err
 	}
 	m, err := decodeMedium(got[1])
 	if err != nil {
-		return Head{}, false, err
+		return Head{}, err
 	}
 	if !slices.Contains(states, m.State) {
-		return Head{}, false, fmt.Errorf("medium %q is in state %q: %w", m.Name, m.State, atoll.ErrNotExist)
+		return Head{}, fmt.Errorf("medium %q is in state %q: %w", m.Name, m.State, atoll.ErrNotExist)
 	}
 	if err := s.Await(ctx); err != nil {
-		return Head{}, false, err
+		return Head{}, err
 	}
 	owner := h.Process
 	if idle && owner == s.ID() {
-		return Head{}, false, fmt.Errorf("this process is its primary: %w", atoll.ErrBusy)
+		return Head{}, fmt.Errorf("this process is its primary: %w", atoll.ErrBusy)
 	}
 	if !owner.IsZero() && owner != s.ID() {
 		if err := c.awaitPrimaryEnd(ctx, h, m.Kind); err != nil {
-			return Head{}, false, err
+			return Head{}, err
 		}
 	}
 	if !c.State().Links().mayRecover(s.ID(), &h) {
-		return Head{}, false, fmt.Errorf("this server reaches too few nodes to recover it: %w", atoll.ErrUnavailable)
+		return Head{}, fmt.Errorf("this server reaches too few nodes to recover it: %w", atoll.ErrUnavailable)
 	}
 	h.Epoch++
 	h.Process = s.ID()
@@ -134,14 +128,14 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 	res, ok, err := c.commit(ctx, w, t)
 	switch {
 	case err != nil:
-		return Head{}, false, err
+		return Head{}, err
 	case ok:
 		h.Rev = res.Rev
-		return h, true, nil
+		return h, nil
 	case res.Got[1].Mod == 0:
-		return Head{}, false, s.gone()
+		return Head{}, s.gone()
 	}
-	return Head{}, false, nil
+	return Head{}, errRaced
 }
 
 // busy names the process that owns a medium.
@@ -240,47 +234,24 @@ func closed(t *Txn, res *TxnResult) bool {
 
 // HeadsOf returns the heads of some media. Those that have none are left out.
 func (c *Catalog) HeadsOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Head, error) {
-	return manyOf(ctx, c, ids, headKey, decodeHead)
+	return c.manyOf(ctx, ids, headKey, decodeHead)
 }
 
 // MediaOf returns the records of some media. Those that have none are left out.
 func (c *Catalog) MediaOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Medium, error) {
-	return manyOf(ctx, c, ids, recordKey, decodeMedium)
+	return c.manyOf(ctx, ids, recordKey, decodeMedium)
 }
 
 // LookUpMedia is like MediaOf, but maps a medium without a record to nil. It leaves out only those
 // whose records cannot be decoded.
 func (c *Catalog) LookUpMedia(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]*Medium, error) {
-	return manyOf(ctx, c, ids, recordKey, func(kv KeyValue) (*Medium, error) {
+	return c.manyOf(ctx, ids, recordKey, func(kv KeyValue) (*Medium, error) {
 		if kv.Mod == 0 {
 			return nil, nil
 		}
 		m, err := decodeMedium(kv)
 		return &m, err
 	})
-}
-
-// manyOf reads one key of each of some media.
-func manyOf[T any](ctx context.Context, c *Catalog, ids []atoll.MediumID, key func(atoll.MediumID) string, read func(KeyValue) (T, error)) (map[atoll.MediumID]T, error) {
-	ctx, done := bound(ctx)
-	defer done()
-	out := make(map[atoll.MediumID]T, len(ids))
-	for part := range slices.Chunk(ids, maxTxnOps) {
-		keys := make([]string, len(part))
-		for i, id := range part {
-			keys[i] = key(id)
-		}
-		got, err := c.read(ctx, keys...)
-		if err != nil {
-			return nil, fmt.Errorf("read %s and %d more: %w", keys[0], len(ids)-1, err)
-		}
-		for i, kv := range got {
-			if x, err := read(kv); err == nil {
-				out[part[i]] = x
-			}
-		}
-	}
-	return out, nil
 }
 
 // Heads returns up to limit heads after the given medium, in order of the media.
@@ -291,15 +262,6 @@ func (c *Catalog) Heads(ctx context.Context, after atoll.MediumID, limit int) ([
 	if after != 0 {
 		from = headKey(after)
 	}
-	kvs, _, err := c.scan(ctx, headPrefix, from, limit)
-	if err != nil {
-		return nil, fmt.Errorf("list heads: %w", err)
-	}
-	out := make([]Head, len(kvs))
-	for i, kv := range kvs {
-		if out[i], err = decodeHead(kv); err != nil {
-			return nil, fmt.Errorf("list heads: %w", err)
-		}
-	}
-	return out, nil
+	heads, err := c.readAll(ctx, Scan{Prefix: headPrefix, After: from, Limit: limit}, decodeHead)
+	return heads, wrapf(err, "list heads")
 }

@@ -56,7 +56,7 @@ func (c *Catalog) StoredLevel(ctx context.Context) (int, error) {
 // RaiseLevel gives the cluster a higher level. One that it has, or a lower one, changes
 // nothing.
 func (c *Catalog) RaiseLevel(ctx context.Context, to int) error {
-	_, err := changeRecord(ctx, c, keyCluster, nil, func(cl *Cluster, found bool) (bool, error) {
+	_, err := c.changeRecord(ctx, keyCluster, nil, func(cl *Cluster, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
 		}
@@ -64,8 +64,5 @@ func (c *Catalog) RaiseLevel(ctx context.Context, to int) error {
 		cl.Level = to
 		return rises, nil
 	})
-	if err != nil {
-		return fmt.Errorf("raise the cluster's format level to %d: %w", to, err)
-	}
-	return nil
+	return wrapf(err, "raise the cluster's format level to %d", to)
 }

@@ -174,15 +174,9 @@ func (c *Catalog) DirectoryByNumber(ctx context.Context, number uint64) (Entry, 
 	ctx, done := bound(ctx)
 	defer done()
 	var found *Directory
-	_, err := c.walk(ctx, Scan{Prefix: dirPrefix}, false, func(page []KeyValue) error {
-		for _, kv := range page {
-			d, err := decodeDir(kv)
-			if err != nil {
-				return err
-			}
-			if d.Number == number {
-				found = d
-			}
+	err := c.each(ctx, dirPrefix, decodeDir, func(d *Directory) error {
+		if d.Number == number {
+			found = d
 		}
 		return nil
 	})

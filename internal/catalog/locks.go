@@ -152,7 +152,7 @@ func (c *Catalog) UnlockLost(ctx context.Context, id atoll.MediumID) (unlocked b
 	if _, lost := c.State().Defects[DefectKey{Medium: id, Code: DefectLost}]; !lost {
 		return false, nil
 	}
-	_, err = changeRecord(ctx, c, recordKey(id), nil, func(m *Medium, _ bool) (bool, error) {
+	_, err = c.changeRecord(ctx, recordKey(id), nil, func(m *Medium, _ bool) (bool, error) {
 		unlocked = m.Lock.Holds(c.clock.Read()) || m.HasObjectLock()
 		*m = m.WithoutObjectLock()
 		m.Lock = Lock{}

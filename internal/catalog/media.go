@@ -30,22 +30,19 @@ func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 	if m.Number, err = c.number(ctx); err != nil {
 		return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
 	}
-	for range maxRaces {
+	res, err := retryRacesFor(func() (TxnResult, error) {
 		w := c.mark()
 		t, err := c.createKeyed(ctx, w, m)
 		if err != nil {
-			return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
+			return TxnResult{}, err
 		}
-		res, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
-		}
-		if ok {
-			m.Rev = res.Rev
-			return m, nil
-		}
+		return c.apply(ctx, w, t)
+	})
+	if err != nil {
+		return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
 	}
-	return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, atoll.ErrConflict)
+	m.Rev = res.Rev
+	return m, nil
 }
 
 // fresh fills in what a new medium's record lacks.
@@ -167,27 +164,27 @@ func (c *Catalog) MediumByName(ctx context.Context, name string) (Medium, error)
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		got, err := c.read(ctx, nameKey(name))
-		if err != nil {
-			return Medium{}, fmt.Errorf("find medium %q: %w", name, err)
-		}
-		if got[0].Mod == 0 {
-			return Medium{}, fmt.Errorf("find medium %q: %w", name, atoll.ErrNotExist)
-		}
+	m, err := retryRacesFor(func() (Medium, error) {
 		var id atoll.MediumID
-		if err := decode(got[0], &id); err != nil {
-			return Medium{}, fmt.Errorf("find medium %q: %w", name, err)
+		got, err := c.read(ctx, nameKey(name))
+		if err == nil && got[0].Mod == 0 {
+			err = atoll.ErrNotExist
 		}
-		if got, err = c.read(ctx, recordKey(id)); err != nil {
-			return Medium{}, fmt.Errorf("find medium %q: %w", name, err)
+		if err == nil {
+			err = decode(got[0], &id)
 		}
-		// Renamed or removed between the two reads: look again.
+		if err == nil {
+			got, err = c.read(ctx, recordKey(id))
+		}
+		if err != nil {
+			return Medium{}, err
+		}
 		if m, err := decodeMedium(got[0]); got[0].Mod != 0 && (err != nil || m.Name == name) {
 			return m, err
 		}
-	}
-	return Medium{}, fmt.Errorf("find medium %q: %w", name, atoll.ErrConflict)
+		return Medium{}, errRaced // It was renamed or removed between the two reads.
+	})
+	return m, wrapf(err, "find medium %q", name)
 }
 
 const maxPage = 1000 // media of one call of Media
@@ -382,14 +379,12 @@ func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Mediu
 		t.If = append(t.If, cmps...)
 		t.Then = append(t.Then, Op{Key: nameKey(m.Name), Value: encode(w, m.ID)}, Op{Key: nameKey(old.Name), Delete: true})
 	}
-	res, ok, err := refs.commit(ctx, w, t)
+	res, err := refs.apply(ctx, w, t)
 	switch {
+	case err == errRaced && len(refs.rules) == 0 && res.Got[0].Mod == kv.Mod && (head == nil || res.Got[1].Mod == head.Rev):
+		return Medium{}, fmt.Errorf("rename medium %q to %q: %w", old.Name, m.Name, atoll.ErrExist)
 	case err != nil:
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
-	case !ok && len(refs.rules) == 0 && res.Got[0].Mod == kv.Mod && (head == nil || res.Got[1].Mod == head.Rev):
-		return Medium{}, fmt.Errorf("rename medium %q to %q: %w", old.Name, m.Name, atoll.ErrExist)
-	case !ok:
-		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, atoll.ErrConflict)
 	}
 	m.Rev = res.Rev
 	return m, nil
@@ -428,20 +423,17 @@ func checkChange(old, m Medium) error {
 func (c *Catalog) RemoveMedium(ctx context.Context, id atoll.MediumID) error {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	err := retryRaces(func() error {
 		got, err := c.read(ctx, recordKey(id))
-		if err != nil {
-			return fmt.Errorf("remove medium %v: %w", id, err)
-		}
-		if got[0].Mod == 0 {
-			return nil
+		if err != nil || got[0].Mod == 0 {
+			return err
 		}
 		m, err := decodeMedium(got[0])
 		if err == nil && m.State != MediumDeleting {
 			err = fmt.Errorf("its state is %q: %w", m.State, atoll.ErrInvalid)
 		}
 		if err != nil {
-			return fmt.Errorf("remove medium %v: %w", id, err)
+			return err
 		}
 		t := Txn{
 			If: []Cmp{{Key: recordKey(id), Rev: got[0].Mod}},
@@ -452,13 +444,8 @@ func (c *Catalog) RemoveMedium(ctx context.Context, id atoll.MediumID) error {
 		if m.Parent != nil {
 			t.Then = append(t.Then, Op{Key: clonePinKey(*m.Parent, id), Delete: true})
 		}
-		_, ok, err := c.commit(ctx, "", t)
-		if err != nil {
-			return fmt.Errorf("remove medium %v: %w", id, err)
-		}
-		if ok {
-			return nil
-		}
-	}
-	return fmt.Errorf("remove medium %v: %w", id, atoll.ErrConflict)
+		_, err = c.apply(ctx, "", t)
+		return err
+	})
+	return wrapf(err, "remove medium %v", id)
 }

@@ -163,12 +163,9 @@ func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
 	case len(st.Mirrors) >= MaxMirrors && st.Mirrors[m.Name].ID == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxMirrors, atoll.ErrTooLarge)
 	default:
-		err = addRecord(ctx, c, mirrorPrefix+m.Name, nil, m, func(old Mirror) bool { return old.ID == m.ID && slices.Equal(old.Media, m.Media) })
+		err = c.addRecord(ctx, mirrorPrefix+m.Name, nil, m, func(old Mirror) bool { return old.ID == m.ID && slices.Equal(old.Media, m.Media) })
 	}
-	if err != nil {
-		return fmt.Errorf("create mirror %q: %w", m.Name, err)
-	}
-	return nil
+	return wrapf(err, "create mirror %q", m.Name)
 }
 
 // Mirror reads a mirror's record, which State may not show yet. It may fail with ErrNotExist.
@@ -185,7 +182,7 @@ func (c *Catalog) Mirror(ctx context.Context, name string) (m Mirror, err error)
 // UpdateMirror changes the mirror that has the name and ID of m, unless change fails or changes nothing, and
 // returns it. change may run more than once. It may fail with ErrNotExist.
 func (c *Catalog) UpdateMirror(ctx context.Context, m Mirror, change func(*Mirror) error) (Mirror, error) {
-	return changeRecord(ctx, c, mirrorPrefix+m.Name, nil, func(now *Mirror, found bool) (bool, error) {
+	return c.changeRecord(ctx, mirrorPrefix+m.Name, nil, func(now *Mirror, found bool) (bool, error) {
 		if !found || now.ID != m.ID {
 			return false, fmt.Errorf("mirror %q: %w", m.Name, atoll.ErrNotExist)
 		}

@@ -1,10 +1,9 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-
-	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // ErrMissed is the ErrDiverged of a disk that a reconciliation did not know of.
@@ -17,49 +16,36 @@ func (c *Catalog) EnterLateNode(ctx context.Context, n Node) error {
 	ctx, done := bound(ctx)
 	defer done()
 	n.State, n.Created = NodeActive, now()
-	for range maxRaces {
-		missed, ok, err := c.tryEnterLateNode(ctx, n)
-		switch {
-		case err != nil:
-			return fmt.Errorf("enter node %v: %w", n.ID, err)
-		case ok && missed:
-			return ErrMissed
-		case ok:
-			return nil
-		}
+	missed, err := retryRacesFor(func() (bool, error) { return c.tryEnterLateNode(ctx, n) })
+	if missed {
+		return ErrMissed
 	}
-	return fmt.Errorf("enter node %v: %w", n.ID, atoll.ErrConflict)
+	return wrapf(err, "enter node %v", n.ID)
 }
 
-// tryEnterLateNode returns false for ok if the catalog has changed meanwhile.
-func (c *Catalog) tryEnterLateNode(ctx context.Context, n Node) (missed, ok bool, err error) {
+// tryEnterLateNode returns errRaced if the catalog has changed meanwhile.
+func (c *Catalog) tryEnterLateNode(ctx context.Context, n Node) (missed bool, err error) {
 	got, err := c.read(ctx, nodeKey(n.ID), keyRestored, keyLastNode)
 	var restored *Restored
 	var last uint32
-	if err == nil && got[1].Mod != 0 {
-		err = decode(got[1], &restored)
-	}
-	if err == nil && got[2].Mod != 0 {
-		err = decode(got[2], &last)
+	if err == nil {
+		err = cmp.Or(decodeOptional(got[1], &restored), decodeOptional(got[2], &last))
 	}
 	if err != nil {
-		return false, false, err
+		return false, err
 	}
 	n.Missed = restored == nil
 	if got[0].Mod != 0 {
 		if n, err = decodeNode(got[0]); err != nil || !n.Missed || restored == nil || restored.Reverted {
-			return n.Missed, true, err
+			return n.Missed, err
 		}
 		n.Missed = false
 	}
 	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
+	_, err = c.applyToState(ctx, w, Txn{
 		If:   []Cmp{{Key: nodeKey(n.ID), Rev: got[0].Mod}, {Key: keyRestored, Rev: got[1].Mod}, {Key: keyLastNode, Rev: got[2].Mod}},
 		Then: []Op{{Key: nodeKey(n.ID), Value: encode(w, n)}, {Key: keyLastNode, Value: encode(w, max(last, uint32(n.ID)))}},
 		Read: []string{nodeKey(n.ID)},
 	})
-	if ok {
-		c.await(ctx, res.Rev)
-	}
-	return n.Missed, ok, err
+	return n.Missed, err
 }

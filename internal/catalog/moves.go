@@ -215,10 +215,10 @@ func (c *Catalog) SetNodeDown(ctx context.Context, n Node, since time.Time) erro
 		var have Node
 		if have, err = decodeNode(got[0]); err == nil {
 			have.Down = since
-			_, err = c.replaceKey(ctx, got[0], have)
+			_, err = c.putStateAt(ctx, got[0].Key, got[0].Mod, have)
 		}
 	}
-	if err != nil {
+	if err != nil && err != errRaced {
 		return fmt.Errorf("note that node %v is down: %w", n.ID, err)
 	}
 	return nil

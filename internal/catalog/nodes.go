@@ -24,34 +24,25 @@ func (c *Catalog) RegisterNode(ctx context.Context, s *Session, n Node) (Node, e
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	out, err := retryRacesFor(func() (Node, error) {
 		got, err := c.read(ctx, diskKey(n.Disk))
-		if err != nil {
-			return Node{}, fmt.Errorf("register disk %v: %w", n.Disk, err)
+		switch {
+		case err != nil:
+			return Node{}, err
+		case got[0].Mod == 0:
+			return c.newNode(ctx, s, n)
 		}
-		var out Node
-		var ok bool
-		if got[0].Mod == 0 {
-			out, ok, err = c.newNode(ctx, s, n)
-		} else {
-			out, ok, err = c.oldNode(ctx, s, n, got[0])
-		}
-		if err != nil {
-			return Node{}, fmt.Errorf("register disk %v: %w", n.Disk, err)
-		}
-		if ok {
-			return out, nil
-		}
-	}
-	return Node{}, fmt.Errorf("register disk %v: %w", n.Disk, atoll.ErrConflict)
+		return c.oldNode(ctx, s, n, got[0])
+	})
+	return out, wrapf(err, "register disk %v", n.Disk)
 }
 
-// newNode gives a disk its number; false if another was faster.
-func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, error) {
+// newNode gives a disk its number; errRaced if another was faster.
+func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, error) {
 	var last uint32
 	rev, err := c.readOptional(ctx, keyLastNode, &last)
 	if err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	// A disk that has a number from before a backup that knows nothing of it keeps it.
 	if n.ID == 0 {
@@ -59,7 +50,7 @@ func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, 
 	}
 	awaited, err := c.awaitedRev(ctx, n.ID)
 	if err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	last = max(last, uint32(n.ID))
 	n.Process, n.Rev = s.ID(), 0
@@ -70,44 +61,42 @@ func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, 
 		n.Created = now()
 	}
 	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
+	return c.register(ctx, s, n, w, Txn{
 		If: []Cmp{{Key: keyLastNode, Rev: rev}, {Key: diskKey(n.Disk)}, {Key: nodeKey(n.ID), Rev: awaited}, s.alive()},
 		Then: append(s.serve(w, n),
 			Op{Key: keyLastNode, Value: encode(w, last)},
 			Op{Key: diskKey(n.Disk), Value: encode(w, n.ID)}),
 		Read: []string{nodeKey(n.ID), processKey(s.ID())},
 	})
-	return c.registered(ctx, s, n, res, ok, err)
 }
 
-// oldNode registers a disk that has a number; false if the record changed
+// oldNode registers a disk that has a number; errRaced if the record changed
 // meanwhile.
-func (c *Catalog) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue) (Node, bool, error) {
+func (c *Catalog) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue) (Node, error) {
 	var id atoll.NodeID
 	if err := decode(disk, &id); err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	got, err := c.read(ctx, nodeKey(id), serveKey(id))
 	if err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	have, err := decodeNode(got[0])
 	if err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	if err := c.mayServe(s, n, have, got[1]); err != nil {
-		return Node{}, false, err
+		return Node{}, err
 	}
 	have.Process, have.Member, have.Addr, have.Host, have.Rack, have.Report = s.ID(), n.Member, n.Addr, n.Host, n.Rack, n.Report
 	have.Path, have.Detected = n.Path, n.Detected
 	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
+	return c.register(ctx, s, have, w, Txn{
 		If: []Cmp{{Key: nodeKey(id), Rev: got[0].Mod}, {Key: serveKey(id), Rev: got[1].Mod},
 			{Key: diskKey(n.Disk), Rev: disk.Mod}, s.alive()},
 		Then: s.serve(w, have),
 		Read: []string{nodeKey(id), processKey(s.ID())},
 	})
-	return c.registered(ctx, s, have, res, ok, err)
 }
 
 // mayServe checks a disk against its record.
@@ -147,14 +136,14 @@ func (s *Session) serve(w string, n Node) []Op {
 	return ops
 }
 
-func (c *Catalog) registered(ctx context.Context, s *Session, n Node, res TxnResult, ok bool, err error) (Node, bool, error) {
-	switch {
-	case err != nil:
-		return Node{}, false, err
-	case !ok && res.Got[1].Mod == 0:
-		return Node{}, false, s.gone()
-	case !ok:
-		return Node{}, false, nil
+// register does a transaction whose second Read is the session's record, and notes that the session serves the node.
+func (c *Catalog) register(ctx context.Context, s *Session, n Node, w string, t Txn) (Node, error) {
+	res, err := c.apply(ctx, w, t)
+	if err == errRaced && res.Got[1].Mod == 0 {
+		err = s.gone()
+	}
+	if err != nil {
+		return Node{}, err
 	}
 	s.mu.Lock()
 	s.mu.serves[n.ID] = res.Rev
@@ -162,7 +151,7 @@ func (c *Catalog) registered(ctx context.Context, s *Session, n Node, res TxnRes
 	s.mu.Unlock()
 	c.await(ctx, res.Rev)
 	n.Up, n.Rev = true, res.Rev
-	return n, true, nil
+	return n, nil
 }
 
 // ReportNode publishes what a node says of itself, for as long as the session
@@ -288,49 +277,37 @@ func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove b
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		ok, err := c.exchangeNodes(ctx, id, heir, remove)
-		if err != nil {
-			return fmt.Errorf("replace node %v by %v: %w", id, heir, err)
-		}
-		if ok {
-			return nil
-		}
-	}
-	return fmt.Errorf("replace node %v by %v: %w", id, heir, atoll.ErrConflict)
+	return wrapf(retryRaces(func() error { return c.exchangeNodes(ctx, id, heir, remove) }), "replace node %v by %v", id, heir)
 }
 
-// exchangeNodes drains a node and activates its heir. It returns false if a record has changed meanwhile.
-func (c *Catalog) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remove bool) (bool, error) {
+// exchangeNodes drains a node and activates its heir. It returns errRaced if a record has changed meanwhile.
+func (c *Catalog) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
 	got, err := c.read(ctx, nodeKey(id), nodeKey(heir))
 	if err != nil {
-		return false, err
+		return err
 	}
 	var nodes [2]Node
 	for i, kv := range got {
 		if nodes[i], err = decodeNode(kv); err != nil {
-			return false, err
+			return err
 		}
 		if nodes[i].State == NodeRemoved {
-			return false, fmt.Errorf("node %v was removed: %w", nodes[i].ID, atoll.ErrInvalid)
+			return fmt.Errorf("node %v was removed: %w", nodes[i].ID, atoll.ErrInvalid)
 		}
 	}
 	old, next := nodes[0], nodes[1]
 	if next.Remove {
-		return false, fmt.Errorf("node %v is due for removal: %w", heir, atoll.ErrConflict)
+		return fmt.Errorf("node %v is due for removal: %w", heir, atoll.ErrConflict)
 	}
 	old.State, old.Heir, old.Remove = NodeDraining, heir, remove || old.Remove
 	next.State, next.Heir = NodeActive, 0
 	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
+	_, err = c.applyToState(ctx, w, Txn{
 		If:   []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}},
 		Then: []Op{{Key: got[0].Key, Value: encode(w, old)}, {Key: got[1].Key, Value: encode(w, next)}},
 		Read: []string{got[0].Key},
 	})
-	if ok {
-		c.await(ctx, res.Rev)
-	}
-	return ok, err
+	return err
 }
 
 // Standby reports whether a node is drained and not due for removal, so that it can replace another.
@@ -348,24 +325,21 @@ func (st *State) Standby(id atoll.NodeID) bool {
 
 // RemoveDrained removes a node that is in no copyset, unless its drain was canceled meanwhile.
 func (c *Catalog) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
-	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, _ bool) (bool, error) {
+	_, err := c.changeRecord(ctx, nodeKey(id), nil, func(n *Node, _ bool) (bool, error) {
 		if n.State != NodeDraining || !n.Remove {
 			return false, nil
 		}
 		n.State, n.Heir, n.Remove = NodeRemoved, 0, false
 		return true, nil
 	})
-	if err != nil {
-		return fmt.Errorf("remove the drained node %v: %w", id, err)
-	}
-	return nil
+	return wrapf(err, "remove the drained node %v", id)
 }
 
 func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID, remove bool) error {
 	if !slices.Contains([]NodeState{NodeActive, NodeDraining, NodeRemoved}, state) {
 		return fmt.Errorf("set state of node %v to %q: %w", id, state, atoll.ErrInvalid)
 	}
-	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
+	_, err := c.changeRecord(ctx, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
 		switch {
 		case !found:
 			return false, atoll.ErrNotExist
@@ -377,18 +351,5 @@ func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState,
 		n.State, n.Heir, n.Remove = state, heir, remove
 		return true, nil
 	})
-	if err != nil {
-		return fmt.Errorf("set state of node %v: %w", id, err)
-	}
-	return nil
-}
-
-// replaceKey writes a record if its key is as it was read, and waits for the
-// state to show it.
-func (c *Catalog) replaceKey(ctx context.Context, old KeyValue, record any) (bool, error) {
-	res, ok, err := c.putAt(ctx, old.Key, old.Mod, record)
-	if ok {
-		c.await(ctx, res.Rev)
-	}
-	return ok, err
+	return wrapf(err, "set state of node %v", id)
 }

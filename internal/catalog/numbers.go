@@ -59,13 +59,11 @@ func (c *Catalog) reserveNumbers(ctx context.Context, n uint64) (uint64, error) 
 	}
 	for counter := got[0]; ; {
 		var last uint64
-		if counter.Mod != 0 {
-			if err := decode(counter, &last); err != nil {
-				return 0, err
-			}
+		if err := decodeOptional(counter, &last); err != nil {
+			return 0, err
 		}
-		res, ok, err := c.putAt(ctx, keyLastEntry, counter.Mod, last+n)
-		if err != nil || ok {
+		res, err := c.putAt(ctx, keyLastEntry, counter.Mod, last+n)
+		if err != errRaced {
 			return last + 1, err
 		}
 		counter = res.Got[0]

@@ -28,6 +28,6 @@ type Overrides struct {
 // ChangeOverrides calls change with the current record, perhaps several times, and stores the result
 // unless change fails.
 func (c *Catalog) ChangeOverrides(ctx context.Context, change func(*Overrides) error) error {
-	_, err := changeRecord(ctx, c, keyOverrides, nil, func(o *Overrides, _ bool) (bool, error) { return true, change(o) })
+	_, err := c.changeRecord(ctx, keyOverrides, nil, func(o *Overrides, _ bool) (bool, error) { return true, change(o) })
 	return err
 }

@@ -42,32 +42,24 @@ func (c *Catalog) CreateClone(ctx context.Context, m Medium, parent atoll.Medium
 	if m.Number, err = c.number(ctx); err != nil {
 		return Medium{}, fmt.Errorf("create clone %q of medium %v: %w", m.Name, parent, err)
 	}
-	for range maxRaces {
-		out, ok, err := c.tryClone(ctx, m, epoch)
-		if err != nil {
-			return Medium{}, fmt.Errorf("create clone %q of medium %v: %w", m.Name, parent, err)
-		}
-		if ok {
-			return out, nil
-		}
-	}
-	return Medium{}, fmt.Errorf("create clone %q of medium %v: %w", m.Name, parent, atoll.ErrConflict)
+	out, err := retryRacesFor(func() (Medium, error) { return c.tryClone(ctx, m, epoch) })
+	return out, wrapf(err, "create clone %q of medium %v", m.Name, parent)
 }
 
-// tryClone makes the clone if nothing changes between looking and making; false
+// tryClone makes the clone if nothing changes between looking and making; errRaced
 // if something did.
-func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Medium, bool, error) {
+func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Medium, error) {
 	from := *m.Parent
 	got, err := c.read(ctx, recordKey(from.Medium), headKey(from.Medium))
 	if err != nil {
-		return m, false, err
+		return m, err
 	}
 	rec, err := decodeMedium(got[0])
 	if err == nil && rec.State != MediumLive {
 		err = fmt.Errorf("it is in state %q: %w", rec.State, atoll.ErrNotExist)
 	}
 	if err != nil {
-		return m, false, err
+		return m, err
 	}
 	head, err := decodeHead(got[1])
 	if err == nil && head.Epoch != epoch {
@@ -80,7 +72,7 @@ func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Me
 		err = fmt.Errorf("it has %d ancestors, a clone may have %d; flatten it first: %w", len(rec.Ancestors), maxCloneDepth, atoll.ErrTooLarge)
 	}
 	if err != nil {
-		return m, false, err
+		return m, err
 	}
 	from.Base = head.Next
 	m.Parent = &from
@@ -89,19 +81,13 @@ func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Me
 	w := c.mark()
 	t, err := c.createKeyed(ctx, w, m)
 	if err != nil {
-		return m, false, err
+		return m, err
 	}
 	t.If = append(t.If, Cmp{Key: recordKey(from.Medium), Rev: got[0].Mod}, Cmp{Key: headKey(from.Medium), Rev: got[1].Mod})
 	t.Then = append(t.Then, Op{Key: clonePinKey(from, m.ID), Value: encode(w, nil)})
-	res, ok, err := c.commit(ctx, w, t)
-	switch {
-	case err != nil:
-		return m, false, err
-	case ok:
-		m.Rev = res.Rev
-		return m, true, nil
-	}
-	return m, false, nil
+	res, err := c.apply(ctx, w, t)
+	m.Rev = res.Rev
+	return m, err
 }
 
 // PinVersion keeps a version of a live medium, and the medium, from being
@@ -113,32 +99,29 @@ func (c *Catalog) PinVersion(ctx context.Context, s *Session, id atoll.MediumID,
 	defer done()
 	p := Pin{Medium: id, Version: version, Process: s.ID()}
 	p.key = versionPinsKey(id, version) + "p" + s.ID().String() + "-" + c.mark()
-	for range maxRaces {
+	pin, err := retryRacesFor(func() (Pin, error) {
 		m, kv, err := c.medium(ctx, id)
 		if err == nil && m.State != MediumLive {
 			err = fmt.Errorf("it is in state %q: %w", m.State, atoll.ErrNotExist)
 		}
 		if err != nil {
-			return Pin{}, fmt.Errorf("pin version %d of medium %v: %w", version, id, err)
+			return p, err
 		}
 		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
+		res, err := c.apply(ctx, w, Txn{
 			If:   []Cmp{{Key: kv.Key, Rev: kv.Mod}, s.alive()},
 			Then: []Op{{Key: p.key, Value: encode(w, nil), Lease: s.lease}},
 			Read: []string{p.key, processKey(s.ID())},
 		})
-		if definiteLease(err) || err == nil && !ok && res.Got[1].Mod == 0 {
+		if definiteLease(err) || err == errRaced && res.Got[1].Mod == 0 {
 			err = s.gone()
 		}
-		if err != nil {
+		if err != nil && err != errRaced {
 			s.deleteLater(p.key) // The pin may have been written.
-			return Pin{}, fmt.Errorf("pin version %d of medium %v: %w", version, id, err)
 		}
-		if ok {
-			return p, nil
-		}
-	}
-	return Pin{}, fmt.Errorf("pin version %d of medium %v: %w", version, id, atoll.ErrConflict)
+		return p, err
+	})
+	return pin, wrapf(err, "pin version %d of medium %v", version, id)
 }
 
 // definiteLease reports whether a put failed for want of its lease.

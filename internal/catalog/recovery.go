@@ -64,13 +64,7 @@ func (s *State) MissedNodes() (missed []atoll.NodeID) {
 // recoveryAfter returns the record with which a reconciliation ends. It keeps the findings so far.
 func (c *Catalog) recoveryAfter(restored, recovery, lastNode KeyValue) (r Recovery, err error) {
 	var from Restored
-	err = decode(restored, &from)
-	if recovery.Mod != 0 {
-		err = errors.Join(err, decode(recovery, &r))
-	}
-	if lastNode.Mod != 0 {
-		err = errors.Join(err, decode(lastNode, &r.LastNode))
-	}
+	err = errors.Join(decode(restored, &from), decodeOptional(recovery, &r), decodeOptional(lastNode, &r.LastNode))
 	r.Taken, r.Nodes = from.Taken, slices.Sorted(maps.Keys(c.State().Nodes))
 	return r, err
 }
@@ -78,7 +72,7 @@ func (c *Catalog) recoveryAfter(restored, recovery, lastNode KeyValue) (r Recove
 // AddFinding records a finding while State.Restored stands, unless there are MaxFindings of its code. Call it
 // before the change that it describes, so that an interrupted reconciliation loses none, and ReviewFindings afterwards.
 func (c *Catalog) AddFinding(ctx context.Context, f Finding) error {
-	_, err := changeRecord(ctx, c, keyRecovery, []string{keyRestored}, func(r *Recovery, _ bool) (bool, error) {
+	_, err := c.changeRecord(ctx, keyRecovery, []string{keyRestored}, func(r *Recovery, _ bool) (bool, error) {
 		r.Findings = slices.DeleteFunc(r.Findings, func(old Finding) bool { return old.Code == f.Code && old.Medium == f.Medium })
 		others := 0
 		for _, old := range r.Findings {
@@ -89,15 +83,12 @@ func (c *Catalog) AddFinding(ctx context.Context, f Finding) error {
 		r.Findings = append(r.Findings, f)
 		return others < MaxFindings, nil
 	})
-	if err != nil {
-		return fmt.Errorf("record %s of medium %v: %w", f.Code, f.Medium, err)
-	}
-	return nil
+	return wrapf(err, "record %s of medium %v", f.Code, f.Medium)
 }
 
 // ReviewFindings drops the findings that no longer apply to their media, fills in the substitute names, and returns the rest.
 func (c *Catalog) ReviewFindings(ctx context.Context) ([]Finding, error) {
-	r, err := changeRecord(ctx, c, keyRecovery, nil, func(r *Recovery, _ bool) (bool, error) {
+	r, err := c.changeRecord(ctx, keyRecovery, nil, func(r *Recovery, _ bool) (bool, error) {
 		if len(r.Findings) == 0 {
 			return false, nil
 		}

@@ -37,15 +37,8 @@ type RedisPort struct {
 
 // RedisPorts returns all reservations, ordered by port.
 func (c *Catalog) RedisPorts(ctx context.Context) ([]RedisPort, error) {
-	kvs, _, err := c.scan(ctx, redisPortPrefix, "", 0)
-	ports := make([]RedisPort, len(kvs))
-	for i := 0; i < len(kvs) && err == nil; i++ {
-		ports[i], err = decodeRedisPort(kvs[i])
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list the ports of databases: %w", err)
-	}
-	return ports, nil
+	ports, err := c.readAll(ctx, Scan{Prefix: redisPortPrefix}, decodeRedisPort)
+	return ports, wrapf(err, "list the ports of databases")
 }
 
 // RedisPort returns the reservation of a port, which is zero if there is none.
@@ -63,9 +56,8 @@ func (c *Catalog) RedisPort(ctx context.Context, port int) (RedisPort, error) {
 func (c *Catalog) ReserveRedisPort(ctx context.Context, p RedisPort) (RedisPort, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	w, key := c.mark(), redisPortKey(p.Port)
-	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
-	if err == nil && !ok {
+	res, err := c.putAt(ctx, redisPortKey(p.Port), 0, p)
+	if err == errRaced {
 		p, err = decodeRedisPort(res.Got[0])
 	}
 	if err != nil {
@@ -84,10 +76,7 @@ func (c *Catalog) ReleaseRedisPort(ctx context.Context, p RedisPort) error {
 	if err == nil && !ok && res.Got[0].Mod == p.Revision {
 		err = fmt.Errorf("%q still exists: %w", p.Name, atoll.ErrBusy)
 	}
-	if err != nil {
-		return fmt.Errorf("release port %d: %w", p.Port, err)
-	}
-	return nil
+	return wrapf(err, "release port %d", p.Port)
 }
 
 func redisPortKey(port int) string { return redisPortPrefix + hex8(uint32(port)) }

@@ -14,7 +14,7 @@ import (
 const maxFollowingRules = maxTxnOps - 28
 
 // references keeps the records that name a medium with that medium, through one transaction (K11). Whatever renames,
-// removes, restores or gives away a medium calls follow, and then commit. references_test.go lists all such records.
+// removes, restores or gives away a medium calls follow, and then apply. references_test.go lists all such records.
 type references struct {
 	c     *Catalog
 	rules []*storedRule // This is nil until they have been read.
@@ -83,16 +83,15 @@ func (refs *references) addTo(t *Txn, w string) error {
 	return nil
 }
 
-// commit is Catalog.commit for t and the rules that have changed. After it, State shows those.
-func (refs *references) commit(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
+// apply does t and writes the rules that have changed. After it, State shows those. It may fail with errRaced.
+func (refs *references) apply(ctx context.Context, w string, t Txn) (TxnResult, error) {
 	if err := refs.addTo(&t, w); err != nil {
-		return TxnResult{}, false, err
+		return TxnResult{}, err
 	}
-	res, ok, err := refs.c.commit(ctx, w, t)
-	if ok && len(refs.rules) > 0 {
-		refs.c.await(ctx, res.Rev)
+	if len(refs.rules) > 0 {
+		return refs.c.applyToState(ctx, w, t)
 	}
-	return res, ok, err
+	return refs.c.apply(ctx, w, t)
 }
 
 // follow changes the rule for a medium that gets another name, leaves the tree or returns to it. succeeded says that

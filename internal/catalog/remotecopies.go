@@ -99,7 +99,7 @@ func parseRemoteCopyKey(key string) (RemoteCopyKey, bool) {
 // gone; ErrTooLarge beyond MaxRemoteCopies.
 func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string, change func(*RemoteCopy)) (RemoteCopy, error) {
 	key, needs := remoteCopyKey(RemoteCopyKey{m.ID, remote}), []string{recordKey(m.ID), remotePrefix + remote}
-	out, err := changeRecord(ctx, c, key, needs, func(r *RemoteCopy, found bool) (bool, error) {
+	out, err := c.changeRecord(ctx, key, needs, func(r *RemoteCopy, found bool) (bool, error) {
 		if !found && c.State().RemoteCopies.Len() >= MaxRemoteCopies {
 			return false, fmt.Errorf("a cluster can have %d pairs of a medium and a remote: %w", MaxRemoteCopies, atoll.ErrTooLarge)
 		}

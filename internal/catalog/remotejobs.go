@@ -123,7 +123,7 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 			j.Ancestors = append(j.Ancestors, a.Medium)
 		}
 	}
-	err := addRecord(ctx, c, remoteJobPrefix+j.ID, []string{remotePrefix + j.Remote}, j, func(old RemoteJob) bool { return old.Created.Equal(j.Created) })
+	err := c.addRecord(ctx, remoteJobPrefix+j.ID, []string{remotePrefix + j.Remote}, j, func(old RemoteJob) bool { return old.Created.Equal(j.Created) })
 	if err != nil {
 		return RemoteJob{}, fmt.Errorf("start a %s job for remote %q: %w", j.Kind, j.Remote, err)
 	}
@@ -140,7 +140,7 @@ func (c *Catalog) RemoteJob(ctx context.Context, id string) (j RemoteJob, err er
 
 // UpdateRemoteJob changes a job, unless change fails. change may run more than once. It may fail with ErrNotExist.
 func (c *Catalog) UpdateRemoteJob(ctx context.Context, id string, change func(*RemoteJob) error) (RemoteJob, error) {
-	out, err := changeRecord(ctx, c, remoteJobPrefix+id, nil, func(j *RemoteJob, found bool) (bool, error) {
+	out, err := c.changeRecord(ctx, remoteJobPrefix+id, nil, func(j *RemoteJob, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
 		}

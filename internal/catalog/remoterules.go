@@ -134,7 +134,7 @@ func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, 
 		err = fmt.Errorf("a cluster can have %d: %w", MaxRemoteRules, atoll.ErrTooLarge)
 	default:
 		same := func(old RemoteRule) bool { return old.State.Since.Equal(r.State.Since) }
-		err = addRecord(ctx, c, remoteRulePrefix+r.Name, []string{remotePrefix + r.Remote}, r, same)
+		err = c.addRecord(ctx, remoteRulePrefix+r.Name, []string{remotePrefix + r.Remote}, r, same)
 	}
 	if err != nil {
 		return RemoteRule{}, fmt.Errorf("add rule %.80q: %w", r.Name, err)
@@ -153,7 +153,7 @@ func (c *Catalog) RemoteRule(ctx context.Context, name string) (r RemoteRule, er
 // UpdateRemoteRule changes a rule, unless change fails or changes nothing. change may run more than
 // once. It may fail with ErrNotExist.
 func (c *Catalog) UpdateRemoteRule(ctx context.Context, name string, change func(*RemoteRule) error) (RemoteRule, error) {
-	out, err := changeRecord(ctx, c, remoteRulePrefix+name, nil, func(r *RemoteRule, found bool) (bool, error) {
+	out, err := c.changeRecord(ctx, remoteRulePrefix+name, nil, func(r *RemoteRule, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
 		}

@@ -87,7 +87,7 @@ func (c *Catalog) AddRemote(ctx context.Context, r Remote) (Remote, error) {
 		return Remote{}, fmt.Errorf("add remote %q: a cluster can have %d: %w", r.Name, MaxRemotes, atoll.ErrTooLarge)
 	}
 	r.Created = now()
-	err := addRecord(ctx, c, remotePrefix+r.Name, nil, r, func(old Remote) bool { return old.Created.Equal(r.Created) })
+	err := c.addRecord(ctx, remotePrefix+r.Name, nil, r, func(old Remote) bool { return old.Created.Equal(r.Created) })
 	if err != nil {
 		return Remote{}, fmt.Errorf("add remote %q: %w", r.Name, err)
 	}
@@ -107,7 +107,7 @@ func (c *Catalog) Remote(ctx context.Context, name string) (r Remote, err error)
 
 // UpdateRemote changes a remote. It may fail with ErrNotExist.
 func (c *Catalog) UpdateRemote(ctx context.Context, name string, change func(*Remote)) (Remote, error) {
-	r, err := changeRecord(ctx, c, remotePrefix+name, nil, func(r *Remote, found bool) (bool, error) {
+	r, err := c.changeRecord(ctx, remotePrefix+name, nil, func(r *Remote, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
 		}
@@ -138,70 +138,6 @@ func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
 		}
 	}
 	return c.removeRecord(ctx, remotePrefix+name)
-}
-
-func (c *Catalog) readRecord(ctx context.Context, key string, into any) error {
-	rev, err := c.readOptional(ctx, key, into)
-	if err == nil && rev == 0 {
-		return atoll.ErrNotExist
-	}
-	return err
-}
-
-// readOptional decodes a record if it exists, and returns its revision or 0.
-func (c *Catalog) readOptional(ctx context.Context, key string, into any) (rev int64, err error) {
-	ctx, done := bound(ctx)
-	defer done()
-	got, err := c.read(ctx, key)
-	if err != nil || got[0].Mod == 0 {
-		return 0, err
-	}
-	return got[0].Mod, decode(got[0], into)
-}
-
-func (c *Catalog) removeRecord(ctx context.Context, key string) error {
-	return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
-}
-
-// changeRecord reads a record of the state, lets change edit it, and writes it back if change says so and
-// nobody else has written in between; otherwise it starts over. It returns ErrNotExist if one of the keys in
-// needs is missing.
-func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []string, change func(record *T, found bool) (write bool, err error)) (T, error) {
-	ctx, done := bound(ctx)
-	defer done()
-	var zero T
-	for range maxRaces {
-		got, err := c.read(ctx, append([]string{key}, needs...)...)
-		if err != nil {
-			return zero, err
-		}
-		conditions := []Cmp{{Key: key, Rev: got[0].Mod}}
-		for i, need := range needs {
-			if got[i+1].Mod == 0 {
-				return zero, atoll.ErrNotExist
-			}
-			conditions = append(conditions, Cmp{Key: need, Kind: IfExists})
-		}
-		var record T
-		if got[0].Mod != 0 {
-			if err := decode(got[0], &record); err != nil {
-				return zero, err
-			}
-		}
-		if write, err := change(&record, got[0].Mod != 0); err != nil || !write {
-			return record, err
-		}
-		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{If: conditions, Then: []Op{{Key: key, Value: encode(w, record)}}, Read: []string{key}})
-		if err != nil {
-			return zero, err
-		}
-		if ok {
-			c.await(ctx, res.Rev)
-			return record, nil
-		}
-	}
-	return zero, atoll.ErrConflict
 }
 
 // cloneRemotes copies the maps of remotes that the events are going to change. Records copy themselves.
@@ -284,21 +220,4 @@ func setRecord[K comparable, T any](records *Records[K, T], key K, kv KeyValue) 
 	}
 	records.Set(key, record)
 	return nil
-}
-
-// addRecord creates a record, or returns ErrExist. same recognizes the record if the reply to its
-// creation was lost, and another server has changed it since.
-func addRecord[T any](ctx context.Context, c *Catalog, key string, needs []string, record T, same func(T) bool) error {
-	sent := false
-	_, err := changeRecord(ctx, c, key, needs, func(old *T, found bool) (bool, error) {
-		switch {
-		case !found:
-			*old, sent = record, true
-			return true, nil
-		case sent && same(*old):
-			return false, nil
-		}
-		return false, atoll.ErrExist
-	})
-	return err
 }

@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/base/crypt"
@@ -27,10 +26,7 @@ func (c *Catalog) KeepEncrypting(ctx context.Context) error {
 	if err == nil && newest.Encrypted() {
 		err = c.putEncryption(ctx, Encryption{Key: newest.Key.KeyID(), Rev: e.Rev})
 	}
-	if err != nil {
-		return fmt.Errorf("turn encryption on again: %w", err)
-	}
-	return nil
+	return wrapf(err, "turn encryption on again")
 }
 
 // RepeatRotation begins a rotation to the key that all servers list first, until the operator has reviewed the restore.

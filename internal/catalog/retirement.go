@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"slices"
 )
 
@@ -61,15 +60,11 @@ func (c *Catalog) SetRetiring(ctx context.Context, server string, retiring bool,
 		if err == nil {
 			have, err = decodeCertificate(got[0])
 		}
-		ok := false
 		if have.Retiring = retiring; err == nil {
-			ok, err = c.replaceKey(ctx, got[0], have)
+			_, err = c.putStateAt(ctx, key, have.Rev, have)
 		}
-		if err != nil {
-			return fmt.Errorf("record whether server %s is retiring: %w", server, err)
-		}
-		if ok {
-			return nil
+		if err != errRaced {
+			return wrapf(err, "record whether server %s is retiring", server)
 		}
 	}
 }

@@ -17,35 +17,33 @@ var ErrDiverged = fmt.Errorf("the cluster went back in time and has continued wi
 // MarkReverted treats the catalog as restored from a backup, because a node's disk is newer. The disk last saw the given
 // generation. It does nothing if the catalog is marked already, and returns ErrDiverged if it is too late.
 func (c *Catalog) MarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
-	for range maxRaces {
-		marked, err := c.tryMarkReverted(ctx, id, generation)
-		if marked || err != nil {
-			return err
-		}
+	err := retryRaces(func() error { return c.tryMarkReverted(ctx, id, generation) })
+	if err == atoll.ErrConflict {
+		return fmt.Errorf("record that the metadata went back in time: %w", err)
 	}
-	return fmt.Errorf("record that the metadata went back in time: %w", atoll.ErrConflict)
+	return err
 }
 
-// tryMarkReverted returns false if the catalog has changed meanwhile.
-func (c *Catalog) tryMarkReverted(ctx context.Context, id atoll.NodeID, generation int64) (bool, error) {
+// tryMarkReverted returns errRaced if the catalog has changed meanwhile.
+func (c *Catalog) tryMarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
 	stored, v, err := c.reload(ctx)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if v.Restored != nil || v.Generation > generation {
-		return true, nil
+		return nil
 	}
 	lastHead, lastRecord, err := c.lastMediaChanges(ctx)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if v.continuedWithout(id, lastHead) {
-		return false, ErrDiverged
+		return ErrDiverged
 	}
 	ctx, done := bound(ctx)
 	defer done()
 	if err := c.dropShortLived(ctx); err != nil {
-		return false, err
+		return err
 	}
 	w := c.mark()
 	marker := Restored{Taken: v.lastKnownTime(id), Rev: lastRecord, Generation: v.Generation, At: now(), Reverted: true}
@@ -59,10 +57,10 @@ func (c *Catalog) tryMarkReverted(ctx context.Context, id atoll.NodeID, generati
 		Read: []string{keyGeneration},
 	}
 	if err := c.skipNumbers(ctx, w, &t); err != nil {
-		return false, err
+		return err
 	}
-	_, ok, err := c.commit(ctx, w, t)
-	return ok, err
+	_, err = c.apply(ctx, w, t)
+	return err
 }
 
 // lastKnownTime estimates the time to which the catalog has gone back, by what it knows of a node whose disk is newer.

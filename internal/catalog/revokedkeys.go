@@ -82,10 +82,7 @@ func (c *Catalog) TrackAccessKeys(ctx context.Context, m Mirror) error {
 	if err == nil {
 		err = c.listRevoked(ctx, slices.SortedFunc(maps.Values(markers), func(a, b AccessKey) int { return cmp.Compare(a.Rev, b.Rev) }))
 	}
-	if err != nil {
-		return fmt.Errorf("track the access keys of mirror %q: %w", m.Name, err)
-	}
-	return nil
+	return wrapf(err, "track the access keys of mirror %q", m.Name)
 }
 
 // putMarker does nothing if the key has changed since it was read.

@@ -30,48 +30,32 @@ func (c *Catalog) SetSchedule(ctx context.Context, id atoll.MediumID, spec strin
 	ctx, done := bound(ctx)
 	defer done()
 	key := scheduleKey(id)
-	for range maxRaces {
+	err := retryRaces(func() error {
 		s := Schedule{Medium: id}
 		rev, err := c.readOptional(ctx, key, &s)
-		if err != nil {
-			return fmt.Errorf("set schedule of medium %v: %w", id, err)
+		if err != nil || spec == "" && rev == 0 {
+			return err
+		}
+		if spec == "" {
+			return c.deleteExactly(ctx, key, rev)
 		}
 		s.Spec, s.NotBefore = spec, time.Time{}
-		w := c.mark()
-		t := Txn{If: []Cmp{{Key: key, Rev: rev}}, Then: []Op{{Key: key, Value: encode(w, s)}}, Read: []string{key}}
-		if spec == "" {
-			if rev == 0 {
-				return nil
-			}
-			w, t.Then = "", []Op{{Key: key, Delete: true}}
-		}
-		_, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return fmt.Errorf("set schedule of medium %v: %w", id, err)
-		}
-		if ok {
-			return nil
-		}
-	}
-	return fmt.Errorf("set schedule of medium %v: %w", id, atoll.ErrConflict)
+		_, err = c.putAt(ctx, key, rev, s)
+		return err
+	})
+	return wrapf(err, "set schedule of medium %v", id)
 }
 
 // Schedules returns all schedules, in the order of their media's ids.
 func (c *Catalog) Schedules(ctx context.Context) ([]Schedule, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, schedulePrefix, "", 0)
-	if err != nil {
-		return nil, fmt.Errorf("list schedules: %w", err)
-	}
-	out := make([]Schedule, len(kvs))
-	for i, kv := range kvs {
-		if err := decode(kv, &out[i]); err != nil {
-			return nil, fmt.Errorf("list schedules: %w", err)
-		}
-		out[i].Rev = kv.Mod
-	}
-	return out, nil
+	all, err := c.readAll(ctx, Scan{Prefix: schedulePrefix}, func(kv KeyValue) (Schedule, error) {
+		s, err := decodeAs[Schedule](kv)
+		s.Rev = kv.Mod
+		return s, err
+	})
+	return all, wrapf(err, "list schedules")
 }
 
 // NoteSchedule records when rules of a schedule, as it was read at s.Rev, were
@@ -95,10 +79,7 @@ func (c *Catalog) NoteSchedule(ctx context.Context, s Schedule, followed map[str
 		}
 	}
 	s.Last, s.NotBefore = last, notBefore
-	res, ok, err := c.putAt(ctx, scheduleKey(s.Medium), s.Rev, s)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	res, err := c.putAt(ctx, scheduleKey(s.Medium), s.Rev, s)
 	if err != nil {
 		return Schedule{}, fmt.Errorf("note schedule of medium %v: %w", s.Medium, err)
 	}

@@ -21,19 +21,25 @@ func (c *Catalog) Secret(ctx context.Context, name string) ([]byte, error) {
 	var fresh [secretBytes]byte
 	c.random.fill(fresh[:])
 	key := secretPrefix + name
-	res, ok, err := c.putAt(ctx, key, 0, fresh[:])
+	have := fresh[:]
+	res, err := c.putAt(ctx, key, 0, have)
+	if err == errRaced {
+		have, err = decodeAs[[]byte](res.Got[0])
+	}
 	if err != nil {
-		return nil, fmt.Errorf("shared secret %s: %w", name, err)
-	}
-	if ok {
-		return fresh[:], nil
-	}
-	var have []byte
-	if err := decode(res.Got[0], &have); err != nil {
 		return nil, fmt.Errorf("shared secret %s: %w", name, err)
 	}
 	if len(have) != secretBytes {
 		return nil, fmt.Errorf("shared secret %s of %d bytes: %w", name, len(have), atoll.ErrCorrupt)
 	}
 	return have, nil
+}
+
+// dropSecrets extends t to delete all shared secrets.
+func (c *Catalog) dropSecrets(ctx context.Context, t *Txn) error {
+	kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
+	for _, kv := range kvs {
+		t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
+	}
+	return err
 }

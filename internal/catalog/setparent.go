@@ -18,22 +18,14 @@ func (c *Catalog) SetParent(ctx context.Context, id, parent atoll.MediumID, vers
 		return err
 	}
 	defer done()
-	for range maxRaces {
-		ok, err := c.trySetParent(ctx, id, Parent{Medium: parent, Version: version}, size)
-		if err != nil {
-			return fmt.Errorf("make medium %v a clone: %w", id, err)
-		}
-		if ok {
-			return nil
-		}
-	}
-	return fmt.Errorf("make medium %v a clone: %w", id, atoll.ErrConflict)
+	err = retryRaces(func() error { return c.trySetParent(ctx, id, Parent{Medium: parent, Version: version}, size) })
+	return wrapf(err, "make medium %v a clone", id)
 }
 
-func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Parent, size int64) (bool, error) {
+func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Parent, size int64) error {
 	got, err := c.read(ctx, recordKey(id), headKey(id), recordKey(from.Medium), headKey(from.Medium))
 	if err != nil {
-		return false, err
+		return err
 	}
 	m, recordErr := decodeMedium(got[0])
 	head, headErr := decodeHead(got[1])
@@ -41,15 +33,15 @@ func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Pare
 	parentHead, parentHeadErr := decodeHead(got[3])
 	switch err := cmp.Or(recordErr, headErr, parentErr, parentHeadErr); {
 	case err != nil:
-		return false, err
+		return err
 	case m.State != MediumLive || parent.State != MediumLive:
-		return false, atoll.ErrNotExist
+		return atoll.ErrNotExist
 	case m.Parent != nil && m.Parent.Medium == from.Medium && m.Parent.Version == from.Version:
-		return true, nil
+		return nil
 	case m.Parent != nil || head.Next != m.Base():
-		return false, fmt.Errorf("it is not empty: %w", atoll.ErrInvalid)
+		return fmt.Errorf("it is not empty: %w", atoll.ErrInvalid)
 	case m.Kind != parent.Kind || len(parent.Ancestors) >= maxCloneDepth:
-		return false, fmt.Errorf("its parent is of another kind, or has too many ancestors: %w", atoll.ErrInvalid)
+		return fmt.Errorf("its parent is of another kind, or has too many ancestors: %w", atoll.ErrInvalid)
 	}
 	from.Base = parentHead.Next
 	m.Parent, m.Ancestors, m.Size = &from, append(slices.Clone(parent.Ancestors), Ancestor(from)), size
@@ -63,8 +55,8 @@ func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Pare
 	for _, kv := range got[:3] { // The parent's later segments hold nothing that the version names.
 		t.If = append(t.If, Cmp{Key: kv.Key, Rev: kv.Mod})
 	}
-	_, ok, err := c.commit(ctx, w, t)
-	return ok, err
+	_, err = c.apply(ctx, w, t)
+	return err
 }
 
 // putFoundParent gives the record from a backup the parent that SetParent has given the medium since.
@@ -73,12 +65,12 @@ func (c *Catalog) putFoundParent(ctx context.Context, old, found Medium) (Medium
 	defer done()
 	old.Parent, old.Ancestors, old.Plaintext = found.Parent, found.Ancestors, found.Plaintext
 	w, key := c.mark(), recordKey(old.ID)
-	res, ok, err := c.commit(ctx, w, Txn{
+	res, err := c.apply(ctx, w, Txn{
 		If:   []Cmp{{Key: key, Rev: old.Rev}},
 		Then: []Op{{Key: key, Value: encode(w, old)}, {Key: clonePinKey(*old.Parent, old.ID), Value: encode(w, nil)}},
 		Read: []string{key},
 	})
-	if err == nil && !ok {
+	if err == errRaced {
 		err = fmt.Errorf("record the parent of %q: %w", old.Name, atoll.ErrConflict)
 	}
 	old.Rev = res.Rev

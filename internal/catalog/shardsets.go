@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -14,19 +13,11 @@ import (
 func (c *Catalog) ShardCopyset(ctx context.Context, like Copyset, data int) (Copyset, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
-		set, ok, err := c.shardCopyset(ctx, like, data)
-		if err != nil {
-			return Copyset{}, fmt.Errorf("make copyset for shards on nodes %v: %w", like.Nodes, err)
-		}
-		if ok {
-			return set, nil
-		}
-	}
-	return Copyset{}, fmt.Errorf("make copyset for shards on nodes %v: %w", like.Nodes, atoll.ErrConflict)
+	set, err := retryRacesFor(func() (Copyset, error) { return c.shardCopyset(ctx, like, data) })
+	return set, wrapf(err, "make copyset for shards on nodes %v", like.Nodes)
 }
 
-func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set Copyset, ok bool, err error) {
+func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set Copyset, err error) {
 	foreign := func(id atoll.NodeID) bool { return !slices.Contains(like.Nodes, id) }
 	for _, s := range c.State().Copysets {
 		open := s.Data == data && s.Depth() == 0 && len(s.Moves) == 0
@@ -35,21 +26,19 @@ func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set
 		}
 	}
 	if set.ID != 0 {
-		return set, true, nil
+		return set, nil
 	}
 	w := c.mark()
 	id, t, err := c.nextCopyset(ctx, w)
 	if err != nil {
-		return set, false, err
+		return set, err
 	}
 	set = Copyset{ID: id, Nodes: like.Nodes, Version: 1, Retired: true, Class: like.Class, Data: data}
 	t.Then, t.Read = append(t.Then, Op{Key: copysetKey(id), Value: encode(w, set)}), []string{copysetKey(id)}
-	res, ok, err := c.commit(ctx, w, t)
-	if ok {
-		set.Rev = res.Rev
-		c.await(ctx, res.Rev)
-	} else if err == nil {
+	res, err := c.applyToState(ctx, w, t)
+	if err == errRaced {
 		c.await(ctx, res.Got[0].Mod)
 	}
-	return set, ok, err
+	set.Rev = res.Rev
+	return set, err
 }

@@ -102,7 +102,7 @@ type SignOnCheck struct {
 func (c *Catalog) SetProvider(ctx context.Context, p Provider, secret string, ring *crypt.Keyring) error {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	err := retryRaces(func() error {
 		var o Overrides
 		rev, err := c.readOptional(ctx, keyOverrides, &o)
 		if err != nil {
@@ -116,16 +116,10 @@ func (c *Catalog) SetProvider(ctx context.Context, p Provider, secret string, ri
 		} else if err := c.addClientSecret(ctx, &t, w, AccessKey{ID: clientSecretID, Stored: []byte(secret)}, ring); err != nil {
 			return err
 		}
-		res, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return fmt.Errorf("record the identity provider: %w", err)
-		}
-		if ok {
-			c.await(ctx, res.Rev)
-			return nil
-		}
-	}
-	return fmt.Errorf("record the identity provider: %w", atoll.ErrConflict)
+		_, err = c.applyToState(ctx, w, t)
+		return err
+	})
+	return wrapf(err, "record the identity provider")
 }
 
 // addClientSecret has a transaction store the secret, wrapped with the cluster's present key if there is one.
@@ -142,7 +136,7 @@ func (c *Catalog) addClientSecret(ctx context.Context, t *Txn, w string, k Acces
 	return nil
 }
 
-// wrapClientSecret wraps the secret, if there is one, with the cluster's present key. It may fail with ErrConflict.
+// wrapClientSecret wraps the secret, if there is one, with the cluster's present key. It may fail with errRaced.
 func (c *Catalog) wrapClientSecret(ctx context.Context, ring *crypt.Keyring, present crypt.KeyID) error {
 	var k AccessKey
 	rev, err := c.readOptional(ctx, keyClientSecret, &k)
@@ -155,10 +149,7 @@ func (c *Catalog) wrapClientSecret(ctx context.Context, ring *crypt.Keyring, pre
 	if err := c.addClientSecret(ctx, &t, w, k, ring); err != nil {
 		return err
 	}
-	_, ok, err := c.commit(ctx, w, t)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	_, err = c.apply(ctx, w, t)
 	return err
 }
 
@@ -230,10 +221,7 @@ func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *
 		t.If = append(t.If, Cmp{Key: userKey(u.Name), Rev: u.Rev})
 		t.Then = append(t.Then, Op{Key: userKey(u.Name), Value: encode(w, u)})
 	}
-	res, ok, err := c.commit(ctx, w, t)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
+	res, err := c.apply(ctx, w, t)
 	if err != nil {
 		return fmt.Errorf("record user %q: %w", u.Name, err)
 	}
@@ -245,7 +233,7 @@ func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *
 func (c *Catalog) RemoveSignOnCheck(ctx context.Context, name string, rev int64) error {
 	ctx, done := bound(ctx)
 	defer done()
-	if _, err := c.deleteAt(ctx, checkPrefix+name, rev); err != nil {
+	if err := c.deleteAt(ctx, checkPrefix+name, rev); err != nil {
 		return fmt.Errorf("remove the last check of user %q: %w", name, err)
 	}
 	return nil

@@ -105,15 +105,15 @@ func (c *Catalog) SplitCopyset(ctx context.Context, set Copyset) (rest, half Cop
 func (c *Catalog) splitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	err = retryRaces(func() error {
 		listed, index, err := c.listed(ctx, set, set)
 		if err != nil {
-			return rest, half, err
+			return err
 		}
 		w := c.mark()
 		id, t, err := c.nextCopyset(ctx, w)
 		if err != nil {
-			return rest, half, err
+			return err
 		}
 		rest, half = set.Halves(id)
 		t.If = append(t.If, Cmp{Key: copysetKey(set.ID), Rev: set.Rev})
@@ -122,20 +122,14 @@ func (c *Catalog) splitCopyset(ctx context.Context, set Copyset) (rest, half Cop
 		if listed {
 			t.Then = append(t.Then, Op{Key: index.Key, Delete: true})
 		}
-		res, ok, err := c.commit(ctx, w, t)
-		if err != nil {
-			return rest, half, err
+		res, err := c.applyToState(ctx, w, t)
+		if err == errRaced && res.Got[0].Mod != set.Rev {
+			return atoll.ErrConflict
 		}
-		if ok {
-			rest.Rev, half.Rev = res.Rev, res.Rev
-			c.await(ctx, res.Rev)
-			return rest, half, nil
-		}
-		if res.Got[0].Mod != set.Rev {
-			break
-		}
-	}
-	return rest, half, atoll.ErrConflict
+		rest.Rev, half.Rev = res.Rev, res.Rev
+		return err
+	})
+	return rest, half, err
 }
 
 // nextCopyset returns an unused id, and the start of a transaction that takes it.

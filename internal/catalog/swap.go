@@ -33,22 +33,23 @@ func (c *Catalog) swapNames(ctx context.Context, a, b Closed) error {
 		return err
 	}
 	defer done()
-	for try := range maxRaces {
+	repeated := false
+	return retryRaces(func() error {
 		w := c.mark()
 		var t Txn
-		if err = c.addRename(ctx, &t, w, a, b.Name); err == nil {
+		err := c.addRename(ctx, &t, w, a, b.Name)
+		if err == nil {
 			err = c.addRename(ctx, &t, w, b, a.Name)
 		}
-		if err != nil && try > 0 { // A later swap may have overwritten the mark of an unanswered attempt.
+		if err != nil && repeated { // A later swap may have overwritten the mark of an unanswered attempt.
 			return fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
 		} else if err != nil {
 			return err
 		}
-		if _, ok, err := c.commit(ctx, w, t); ok || err != nil {
-			return err
-		}
-	}
-	return atoll.ErrConflict
+		repeated = true
+		_, err = c.apply(ctx, w, t)
+		return err
+	})
 }
 
 // addRename extends t to give a closed medium the name that another medium gives up in t.

@@ -109,36 +109,35 @@ func (c *Catalog) Challenge(ctx context.Context, id atoll.UUID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := processKey(id)
-	for range maxRaces {
+	// rev is that of the challenged record, and 0 for a process that does not answer challenges.
+	rev, err := retryRacesFor(func() (int64, error) {
 		got, err := c.read(ctx, key)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		if got[0].Mod == 0 {
-			return fmt.Errorf("challenge process %v: %w", id, atoll.ErrNotExist)
+			return 0, atoll.ErrNotExist
 		}
 		var p Process
 		if err := decode(got[0], &p); err != nil || !p.Probes {
-			return err
+			return 0, err
 		}
 		if p.Challenged {
-			return c.awaitChallenge(ctx, got[0].Mod)
+			return got[0].Mod, nil
 		}
 		p.Challenged = true
 		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
+		res, err := c.apply(ctx, w, Txn{
 			If:   []Cmp{{Key: key, Rev: got[0].Mod}},
 			Then: []Op{{Key: key, Value: encode(w, p), Lease: got[0].Lease}},
 			Read: []string{key},
 		})
-		if err != nil {
-			return fmt.Errorf("challenge process %v: %w", id, err)
-		}
-		if ok {
-			return c.awaitChallenge(ctx, res.Rev)
-		}
+		return res.Rev, err
+	})
+	if rev == 0 {
+		return wrapf(err, "challenge process %v", id)
 	}
-	return fmt.Errorf("challenge process %v: %w", id, atoll.ErrConflict)
+	return c.awaitChallenge(ctx, rev)
 }
 
 func (c *Catalog) awaitChallenge(ctx context.Context, rev int64) error {

@@ -32,31 +32,18 @@ func (c *Catalog) AddToken(ctx context.Context, rec pki.TokenRecord) error {
 	if valid >= maxTokens {
 		return fmt.Errorf("record join token %s: %d are unused; revoke some or let them expire: %w", rec.ID, valid, atoll.ErrTooLarge)
 	}
-	_, ok, err := c.putAt(ctx, tokenKey(rec.ID), 0, rec)
-	if err == nil && !ok {
+	if _, err = c.putAt(ctx, tokenKey(rec.ID), 0, rec); err == errRaced {
 		err = atoll.ErrExist
 	}
-	if err != nil {
-		return fmt.Errorf("record join token %s: %w", rec.ID, err)
-	}
-	return nil
+	return wrapf(err, "record join token %s", rec.ID)
 }
 
 // Tokens lists the join tokens that were not used, also expired ones.
 func (c *Catalog) Tokens(ctx context.Context) ([]pki.TokenRecord, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, tokenPrefix, "", 0)
-	if err != nil {
-		return nil, fmt.Errorf("list join tokens: %w", err)
-	}
-	out := make([]pki.TokenRecord, len(kvs))
-	for i, kv := range kvs {
-		if err := decode(kv, &out[i]); err != nil {
-			return nil, fmt.Errorf("list join tokens: %w", err)
-		}
-	}
-	return out, nil
+	tokens, err := c.readAll(ctx, Scan{Prefix: tokenPrefix}, decodeAs[pki.TokenRecord])
+	return tokens, wrapf(err, "list join tokens")
 }
 
 // DropToken forgets a join token. One that is not there is no error.
@@ -97,14 +84,14 @@ func (c *Catalog) UseToken(ctx context.Context, t pki.Token, now time.Time) (pki
 	}
 	// The transaction puts a mark in the place of the record before that goes, so that
 	// a lost answer can be told from another joiner's success.
-	res, ok, err := c.putAt(ctx, key, got[0].Mod, pki.TokenRecord{ID: t.ID, Expires: rec.Created})
+	res, err := c.putAt(ctx, key, got[0].Mod, pki.TokenRecord{ID: t.ID, Expires: rec.Created})
+	if err == errRaced {
+		return rec, unknown
+	}
 	if err != nil {
 		return rec, fmt.Errorf("use join token %s: %w", t.ID, err)
 	}
-	if !ok {
-		return rec, unknown
-	}
-	_, err = c.deleteAt(ctx, key, res.Rev)
+	err = c.deleteAt(ctx, key, res.Rev)
 	if err != nil {
 		c.log.WarnContext(ctx, "used join token not removed; it cannot be used again", "token", t.ID, "err", err)
 	}

@@ -37,11 +37,7 @@ func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium
 	cmps, ops, out, err := c.discard(ctx, w, refs, m, note)
 	if err == nil {
 		var res TxnResult
-		var ok bool
-		res, ok, err = refs.commit(ctx, w, Txn{If: cmps, Then: append(ops, Op{Key: name, Delete: true}), Read: []string{recordKey(m.ID)}})
-		if err == nil && !ok {
-			err = atoll.ErrConflict
-		}
+		res, err = refs.apply(ctx, w, Txn{If: cmps, Then: append(ops, Op{Key: name, Delete: true}), Read: []string{recordKey(m.ID)}})
 		out.Rev = res.Rev
 	}
 	if err != nil {
@@ -156,7 +152,7 @@ func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string
 		return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
 	}
 	defer done()
-	for range maxRaces {
+	m, err := retryRacesFor(func() (Medium, error) {
 		m, kv, err := c.medium(ctx, id)
 		if err == nil && m.State != MediumTrashed {
 			err = fmt.Errorf("it is not in the trash: %w", atoll.ErrNotExist)
@@ -171,17 +167,12 @@ func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string
 			}
 		}
 		if err != nil {
-			return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
+			return m, err
 		}
 		t.Then = append(t.Then, Op{Key: kv.Key, Value: encode(w, m)})
-		res, ok, err := refs.commit(ctx, w, t)
-		if err != nil {
-			return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
-		}
-		if ok {
-			m.Rev = res.Rev
-			return m, nil
-		}
-	}
-	return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, atoll.ErrConflict)
+		res, err := refs.apply(ctx, w, t)
+		m.Rev = res.Rev
+		return m, err
+	})
+	return m, wrapf(err, "%s medium %v", verb, id)
 }

@@ -97,38 +97,25 @@ func ValidateDirectory(path string) error { return ValidateName(path + "/x") }
 func (c *Catalog) site(ctx context.Context, name, owner string, parents bool) ([]Cmp, error) {
 	free := []Cmp{{Key: nameKey(name)}, {Key: dirKey(name)}}
 	parent := ParentPath(name)
-	for range maxRaces {
+	return retryRacesFor(func() ([]Cmp, error) {
 		res, err := c.query(ctx, Txn{Read: []string{nameKey(name), dirKey(name), nameKey(parent), dirKey(parent)}, Scan: firstBelow(name)})
-		if err != nil {
+		switch got := res.Got; {
+		case err != nil:
 			return nil, err
-		}
-		got := res.Got
-		if got[0].Mod != 0 || got[1].Mod != 0 {
+		case got[0].Mod != 0 || got[1].Mod != 0:
 			return nil, fmt.Errorf("%q: %w", name, atoll.ErrExist)
-		}
-		if anyFound(res) {
+		case anyFound(res):
 			return nil, fmt.Errorf("%q is a directory: %w", name, atoll.ErrExist)
-		}
-		if parent == "" {
+		case parent == "":
 			return free, nil
-		}
-		switch {
 		case got[3].Mod != 0:
-			if got[3], err = c.stay(ctx, got[3]); err != nil {
-				return nil, err
-			}
-			if got[3].Mod != 0 {
-				return append(free, Cmp{Key: got[3].Key, Rev: got[3].Mod}), nil
-			}
+			rev, err := c.stay(ctx, got[3])
+			return append(free, Cmp{Key: got[3].Key, Rev: rev}), err
 		case got[2].Mod != 0:
 			return nil, fmt.Errorf("%q is not a directory: %w", parent, atoll.ErrInvalid)
-		default:
-			if err := c.makeParent(ctx, parent, owner, parents); err != nil {
-				return nil, err
-			}
 		}
-	}
-	return nil, atoll.ErrConflict
+		return nil, cmp.Or(c.makeParent(ctx, parent, owner, parents), errRaced) // The next attempt finds the directory.
+	})
 }
 
 // makeParent makes a directory that has no record, if it is implied or wanted.
@@ -150,19 +137,16 @@ func (c *Catalog) makeParent(ctx context.Context, path, owner string, wanted boo
 	return err
 }
 
-// stay takes the mark of a removal from a directory. It returns its key as it is
-// then, with Mod 0 when somebody was faster.
-func (c *Catalog) stay(ctx context.Context, kv KeyValue) (KeyValue, error) {
+// stay takes the mark of a removal from a directory. It returns its revision as it is
+// then, or errRaced when somebody was faster.
+func (c *Catalog) stay(ctx context.Context, kv KeyValue) (int64, error) {
 	d, err := c.directory(kv)
 	if err != nil || !d.Leaving {
-		return kv, err
+		return kv.Mod, err
 	}
 	d.Leaving = false
-	res, ok, err := c.putAt(ctx, kv.Key, kv.Mod, d)
-	if err != nil || !ok {
-		return KeyValue{}, err
-	}
-	return KeyValue{Key: kv.Key, Mod: res.Rev}, nil
+	res, err := c.putAt(ctx, kv.Key, kv.Mod, d)
+	return res.Rev, err
 }
 
 // occupied reports whether anything lies in the directory path.
@@ -217,7 +201,7 @@ func (c *Catalog) makeDirectory(ctx context.Context, path, owner string, parents
 	if d.Owner == "" {
 		d.Owner = rootOwner
 	}
-	for range maxRaces {
+	return retryRacesFor(func() (_ Directory, err error) {
 		var cmps []Cmp
 		if implied {
 			d.Number = impliedDir(path).Number
@@ -227,21 +211,13 @@ func (c *Catalog) makeDirectory(ctx context.Context, path, owner string, parents
 			err = cmp.Or(err, c.admitEntry(owner))
 		}
 		if err != nil {
-			return Directory{}, err
+			return d, err
 		}
 		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
-			If: cmps, Then: []Op{{Key: dirKey(path), Value: encode(w, d)}}, Read: []string{dirKey(path)},
-		})
-		if err != nil {
-			return Directory{}, err
-		}
-		if ok {
-			d.Rev = res.Rev
-			return d, nil
-		}
-	}
-	return Directory{}, atoll.ErrConflict
+		res, err := c.apply(ctx, w, Txn{If: cmps, Then: []Op{{Key: dirKey(path), Value: encode(w, d)}}, Read: []string{dirKey(path)}})
+		d.Rev = res.Rev
+		return d, err
+	})
 }
 
 // above is site for a directory that is implied: those above it are, too, or
@@ -266,49 +242,43 @@ func (c *Catalog) RemoveDirectory(ctx context.Context, path string) error {
 		return fmt.Errorf("remove directory %q: %w", path, err)
 	}
 	defer done()
-	for range maxRaces {
-		ok, err := c.tryRemove(ctx, path)
-		if err != nil {
-			return fmt.Errorf("remove directory %q: %w", path, err)
-		}
-		if ok {
-			return nil
-		}
-	}
-	return fmt.Errorf("remove directory %q: %w", path, atoll.ErrConflict)
+	return wrapf(retryRaces(func() error { return c.tryRemove(ctx, path) }), "remove directory %q", path)
 }
 
 // tryRemove marks the directory, looks whether it is empty, and removes it if
 // nobody touched it since the mark: whoever puts something in has the directory's
 // revision as a condition.
-func (c *Catalog) tryRemove(ctx context.Context, path string) (bool, error) {
+func (c *Catalog) tryRemove(ctx context.Context, path string) error {
 	e, err := c.entry(ctx, path)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if e.Dir == nil {
-		return false, fmt.Errorf("it is a %s: %w", e.Medium.Kind, atoll.ErrInvalid)
+		return fmt.Errorf("it is a %s: %w", e.Medium.Kind, atoll.ErrInvalid)
 	}
 	full := fmt.Errorf("it is not empty: %w", atoll.ErrBusy)
 	if e.Dir.Rev == 0 {
-		return false, full // something lies in it, or it would not be there
+		return full // something lies in it, or it would not be there
 	}
 	if busy, err := c.occupied(ctx, path); err != nil || busy {
-		return false, cmp.Or(err, full)
+		return cmp.Or(err, full)
 	}
 	d := *e.Dir
 	d.Leaving = true
 	w := c.mark()
 	key := dirKey(path)
-	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: d.Rev}}, Then: []Op{{Key: key, Value: encode(w, d)}}, Read: []string{key}})
-	if err != nil || !ok {
-		return false, err
+	res, err := c.apply(ctx, w, Txn{If: []Cmp{{Key: key, Rev: d.Rev}}, Then: []Op{{Key: key, Value: encode(w, d)}}, Read: []string{key}})
+	if err != nil {
+		return err
 	}
 	if busy, err := c.occupied(ctx, path); err != nil || busy {
 		_, serr := c.stay(ctx, KeyValue{Key: key, Value: encode(w, d), Mod: res.Rev})
-		return false, errors.Join(cmp.Or(err, full), serr)
+		if serr == errRaced {
+			serr = nil
+		}
+		return errors.Join(cmp.Or(err, full), serr)
 	}
-	return c.deleteAt(ctx, key, res.Rev)
+	return c.deleteExactly(ctx, key, res.Rev)
 }
 
 // Entry returns what a path stands for; "" is the root of the tree. ErrNotExist.
@@ -331,7 +301,7 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 	if path == "" {
 		return Entry{Dir: impliedDir("")}, nil
 	}
-	for range maxRaces {
+	return retryRacesFor(func() (Entry, error) {
 		got, err := c.read(ctx, nameKey(path), dirKey(path))
 		if err != nil {
 			return Entry{}, err
@@ -348,7 +318,7 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 			if len(media) == 1 {
 				return Entry{Path: path, Medium: &media[0]}, nil
 			}
-			continue // renamed or removed between the two reads
+			return Entry{}, errRaced // renamed or removed between the two reads
 		}
 		implied, err := c.occupied(ctx, path)
 		switch {
@@ -358,41 +328,30 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 			return Entry{Path: path, Dir: impliedDir(path)}, nil
 		}
 		return Entry{}, atoll.ErrNotExist
-	}
-	return Entry{}, atoll.ErrConflict
+	})
 }
 
 // SetDirectoryOwner gives a directory to another user. ErrNotExist.
 func (c *Catalog) SetDirectoryOwner(ctx context.Context, path, owner string) (Directory, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	d, err := retryRacesFor(func() (Directory, error) {
 		e, err := c.entry(ctx, path)
 		switch {
 		case err != nil:
+			return Directory{}, err
 		case path == "" || e.Dir == nil:
-			err = fmt.Errorf("it is not a directory whose owner can be changed: %w", atoll.ErrInvalid)
-		case e.Dir.Rev == 0:
-			err = c.makeParent(ctx, path, rootOwner, false)
-			if err == nil {
-				continue
-			}
-		}
-		if err != nil {
-			return Directory{}, fmt.Errorf("change owner of %q: %w", path, err)
+			return Directory{}, fmt.Errorf("it is not a directory whose owner can be changed: %w", atoll.ErrInvalid)
+		case e.Dir.Rev == 0: // The next attempt finds its record.
+			return Directory{}, cmp.Or(c.makeParent(ctx, path, rootOwner, false), errRaced)
 		}
 		d := *e.Dir
 		d.Owner = owner
-		res, ok, err := c.putAt(ctx, dirKey(path), d.Rev, d)
-		if err != nil {
-			return Directory{}, fmt.Errorf("change owner of %q: %w", path, err)
-		}
-		if ok {
-			d.Rev = res.Rev
-			return d, nil
-		}
-	}
-	return Directory{}, fmt.Errorf("change owner of %q: %w", path, atoll.ErrConflict)
+		res, err := c.putAt(ctx, dirKey(path), d.Rev, d)
+		d.Rev = res.Rev
+		return d, err
+	})
+	return d, wrapf(err, "change owner of %q", path)
 }
 
 // RenameOptions say how RenameMedium moves a medium.
@@ -414,27 +373,26 @@ func (c *Catalog) RenameMedium(ctx context.Context, m Medium, to string, o Renam
 		return Medium{}, nil, fmt.Errorf("rename %q to %q: %w", m.Name, to, err)
 	}
 	defer done()
-	for range maxRaces {
-		out, old, ok, err := c.tryRename(ctx, m, to, o)
-		if err != nil {
-			return Medium{}, nil, fmt.Errorf("rename %q to %q: %w", m.Name, to, err)
-		}
-		if ok {
-			return out, old, nil
-		}
+	var old *Medium
+	out, err := retryRacesFor(func() (out Medium, err error) {
+		out, old, err = c.tryRename(ctx, m, to, o)
+		return out, err
+	})
+	if err != nil {
+		return Medium{}, nil, fmt.Errorf("rename %q to %q: %w", m.Name, to, err)
 	}
-	return Medium{}, nil, fmt.Errorf("rename %q to %q: %w", m.Name, to, atoll.ErrConflict)
+	return out, old, nil
 }
 
-func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, bool, error) {
+func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, error) {
 	have, kv, err := c.medium(ctx, m.ID)
 	switch {
 	case err != nil:
-		return m, nil, false, err
+		return m, nil, err
 	case have.Rev != m.Rev || have.State != MediumLive:
-		return m, nil, false, atoll.ErrConflict
+		return m, nil, atoll.ErrConflict
 	case have.Name == to:
-		return m, nil, false, fmt.Errorf("it has that name: %w", atoll.ErrExist)
+		return m, nil, fmt.Errorf("it has that name: %w", atoll.ErrExist)
 	}
 	w := c.mark()
 	from, refs := m.Name, &references{c: c}
@@ -449,19 +407,19 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 	if errors.Is(err, atoll.ErrExist) && o.Replace != nil {
 		cmps, old, err = c.replaced(ctx, w, refs, to, m.ID, *o.Replace, &t)
 		if errors.Is(err, atoll.ErrNotExist) {
-			return m, nil, false, nil // it was removed since: the name is free
+			return m, nil, errRaced // it was removed since: the name is free
 		}
 	}
 	if err == nil {
 		err = refs.follow(ctx, have, &m)
 	}
 	if err != nil {
-		return m, nil, false, err
+		return m, nil, err
 	}
 	t.If = append(t.If, cmps...)
-	res, ok, err := refs.commit(ctx, w, t)
+	res, err := refs.apply(ctx, w, t)
 	m.Rev = res.Rev
-	return m, old, ok, err
+	return m, old, err
 }
 
 // replaced adds to a transaction what puts the medium of a name into the trash, to make

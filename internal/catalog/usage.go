@@ -31,16 +31,10 @@ func (c *Catalog) ReportUsage(ctx context.Context, m Medium, u Usage) error {
 	ctx, done := bound(ctx)
 	defer done()
 	w, key := c.mark(), recordKey(m.ID)
-	_, ok, err := c.commit(ctx, w, Txn{
+	_, err := c.apply(ctx, w, Txn{
 		If: []Cmp{{Key: key, Rev: m.Rev}}, Then: []Op{{Key: usageKey(m.Owner, m.ID), Value: encode(w, u)}}, Read: []string{usageKey(m.Owner, m.ID)},
 	})
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-	}
-	if err != nil {
-		return fmt.Errorf("record what medium %v takes: %w", m.ID, err)
-	}
-	return nil
+	return wrapf(err, "record what medium %v takes", m.ID)
 }
 
 // Usages returns what the media of a user take, those in the trash, too, as far as
@@ -62,10 +56,7 @@ func (c *Catalog) UsageOf(ctx context.Context, media []Medium) (sum int64, err e
 		owners[m.ID] = m.Owner
 	}
 	key := func(id atoll.MediumID) string { return usageKey(owners[id], id) }
-	usages, err := manyOf(ctx, c, slices.Sorted(maps.Keys(owners)), key, func(kv KeyValue) (u Usage, err error) {
-		err = decode(kv, &u)
-		return u, err
-	})
+	usages, err := c.manyOf(ctx, slices.Sorted(maps.Keys(owners)), key, decodeAs[Usage])
 	for _, u := range usages {
 		sum += u.Bytes
 	}
@@ -99,14 +90,8 @@ func (c *Catalog) bytesByMedium(ctx context.Context, prefix string, limit int) (
 func (c *Catalog) VersionBytes(ctx context.Context) (sum int64, err error) {
 	ctx, done := bound(ctx)
 	defer done()
-	_, err = c.walk(ctx, Scan{Prefix: usagePrefix}, false, func(page []KeyValue) error {
-		for _, kv := range page {
-			var u Usage
-			if err := decode(kv, &u); err != nil {
-				return err
-			}
-			sum += u.VersionBytes
-		}
+	err = c.each(ctx, usagePrefix, decodeAs[Usage], func(u Usage) error {
+		sum += u.VersionBytes
 		return nil
 	})
 	if err != nil {

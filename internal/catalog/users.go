@@ -127,12 +127,9 @@ func (c *Catalog) UpdateUser(ctx context.Context, u User) (User, error) {
 func (c *Catalog) putUser(ctx context.Context, u User) (User, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	res, ok, err := c.putAt(ctx, userKey(u.Name), u.Rev, u)
-	if err == nil && !ok {
-		err = atoll.ErrConflict
-		if u.Rev == 0 {
-			err = atoll.ErrExist
-		}
+	res, err := c.putAt(ctx, userKey(u.Name), u.Rev, u)
+	if err == errRaced && u.Rev == 0 {
+		err = atoll.ErrExist
 	}
 	if err != nil {
 		return User{}, fmt.Errorf("record user %q: %w", u.Name, err)
@@ -222,8 +219,5 @@ func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
 	if err == nil && !found {
 		err = atoll.ErrNotExist
 	}
-	if err != nil {
-		return fmt.Errorf("remove user %q: %w", name, err)
-	}
-	return nil
+	return wrapf(err, "remove user %q", name)
 }

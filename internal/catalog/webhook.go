@@ -93,16 +93,13 @@ func (c *Catalog) WrapWebhook(ctx context.Context, ring *crypt.Keyring) error {
 func (c *Catalog) changeWebhook(ctx context.Context, ring *crypt.Keyring, change func(*Webhook) bool) error {
 	ctx, done := bound(ctx)
 	defer done()
-	for range maxRaces {
+	err := retryRaces(func() error {
 		e, err := c.Encryption(ctx)
 		if err != nil {
 			return err
 		}
 		var o Overrides
-		got, err := c.read(ctx, keyOverrides)
-		if err == nil && got[0].Mod != 0 {
-			err = decode(got[0], &o)
-		}
+		rev, err := c.readOptional(ctx, keyOverrides, &o)
 		if err != nil {
 			return err
 		}
@@ -110,20 +107,10 @@ func (c *Catalog) changeWebhook(ctx context.Context, ring *crypt.Keyring, change
 		if o.Webhook.needsWrap(e.Key) {
 			changed, err = true, o.Webhook.wrap(ring, e.Key)
 		}
-		if err != nil || !changed {
-			return err
+		if err == nil && changed {
+			_, err = c.putStateAt(ctx, keyOverrides, rev, o, Cmp{Key: keyEncryption, Rev: e.Rev})
 		}
-		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
-			If:   []Cmp{{Key: keyOverrides, Rev: got[0].Mod}, {Key: keyEncryption, Rev: e.Rev}},
-			Then: []Op{{Key: keyOverrides, Value: encode(w, o)}}, Read: []string{keyOverrides},
-		})
-		if ok {
-			c.await(ctx, res.Rev)
-		}
-		if ok || err != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("change the webhook: %w", atoll.ErrConflict)
+		return err
+	})
+	return wrapf(err, "change the webhook")
 }
