@@ -121,7 +121,7 @@ func (k *AccessKey) wrap(ring *crypt.Keyring, with crypt.KeyID) (err error) {
 
 // CreateAccessKey records a key with the user and limits of k, and returns it with its new ID and secret.
 // It forgets the keys that have expired.
-func (c *Catalog) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) (_ AccessKey, secret string, err error) {
+func (c *AccessKeyRecords) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) (_ AccessKey, secret string, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	if err := c.admitAccessKey(ctx, k.User); err != nil {
@@ -139,7 +139,7 @@ func (c *Catalog) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.
 	return k, secret, nil
 }
 
-func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
+func (c *AccessKeyRecords) admitAccessKey(ctx context.Context, user string) error {
 	keys, err := c.AccessKeys(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
 
 // putAccessKey replaces the record that was read at k.Rev, wrapped with the cluster's present key.
 // It returns errRaced if either has changed.
-func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
+func (c *AccessKeyRecords) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
 	e, err := c.Encryption(ctx)
 	if err == nil {
 		err = k.wrap(ring, e.Key)
@@ -189,7 +189,7 @@ func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Key
 
 // UpdateAccessKey replaces the record that was read at k.Rev, or returns ErrConflict. It needs no cluster key,
 // so the secret must be as it was read.
-func (c *Catalog) UpdateAccessKey(ctx context.Context, k AccessKey) error {
+func (c *AccessKeyRecords) UpdateAccessKey(ctx context.Context, k AccessKey) error {
 	ctx, done := bound(ctx)
 	defer done()
 	_, err := c.putAt(ctx, accessKeyPrefix+k.ID, k.Rev, k)
@@ -197,7 +197,7 @@ func (c *Catalog) UpdateAccessKey(ctx context.Context, k AccessKey) error {
 }
 
 // WrapAccessKeys wraps every access key and the client secret with the cluster's present key, if it has one.
-func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error {
+func (c *AccessKeyRecords) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error {
 	err := retryRaces(func() error {
 		e, err := c.Encryption(ctx)
 		if err != nil || e.Key == "" {
@@ -215,13 +215,13 @@ func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error
 		if err != nil {
 			return err
 		}
-		return c.wrapClientSecret(ctx, ring, e.Key)
+		return c.users.wrapClientSecret(ctx, ring, e.Key)
 	})
 	return wrapf(err, "wrap the access keys")
 }
 
 // AccessKey returns the record of a key, also of an expired one. A key that is missing or on standby is ErrNotExist.
-func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err error) {
+func (c *AccessKeyRecords) AccessKey(ctx context.Context, id string) (k AccessKey, err error) {
 	missing := fmt.Errorf("access key %.20q: %w", id, atoll.ErrNotExist) // A secret in the place of the ID is cut short.
 	if !validAccessKeyID(id) {
 		return k, missing
@@ -247,7 +247,7 @@ func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err er
 }
 
 // AccessKeys returns all keys, also those on standby, ordered by their IDs.
-func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
+func (c *AccessKeyRecords) AccessKeys(ctx context.Context) ([]AccessKey, error) {
 	keys, err := c.storedAccessKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -259,7 +259,7 @@ func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
 }
 
 // storedAccessKeys is AccessKeys with the names that the buckets had when the keys were written.
-func (c *Catalog) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
+func (c *AccessKeyRecords) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	keys, err := c.readAll(ctx, Scan{Prefix: accessKeyPrefix}, func(kv KeyValue) (AccessKey, error) {
@@ -271,12 +271,12 @@ func (c *Catalog) storedAccessKeys(ctx context.Context) ([]AccessKey, error) {
 }
 
 // removeAccessKey deletes a key that has ended only here, so that no mirror takes it for revoked.
-func (c *Catalog) removeAccessKey(ctx context.Context, k AccessKey) error {
+func (c *AccessKeyRecords) removeAccessKey(ctx context.Context, k AccessKey) error {
 	return c.deleteAccessKey(ctx, k.ID, Op{Key: k.markerKey(), Delete: true})
 }
 
 // deleteAccessKey deletes a key, together with other operations. One that is not there is no error.
-func (c *Catalog) deleteAccessKey(ctx context.Context, id string, also ...Op) error {
+func (c *AccessKeyRecords) deleteAccessKey(ctx context.Context, id string, also ...Op) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := accessKeyPrefix + id

@@ -43,7 +43,7 @@ func (k *AccessKey) Paused(u User) bool { return u.pause.covers(k.Review) }
 
 // PauseAccess records an AccessPause, or widens the present one. Call it before the records are restored, and give them
 // the Review that it returns. Unless total is set, no others are paused.
-func (c *Catalog) PauseAccess(ctx context.Context, taken time.Time, total bool) (review string, _ error) {
+func (c *UserRecords) PauseAccess(ctx context.Context, taken time.Time, total bool) (review string, _ error) {
 	p, err := c.changeRecord(ctx, keyAccessPause, nil, func(p *AccessPause, found bool) (bool, error) {
 		if found && (p.Total() || !total) {
 			return false, nil
@@ -60,12 +60,12 @@ func (c *Catalog) PauseAccess(ctx context.Context, taken time.Time, total bool) 
 }
 
 // AccessPaused reports whether there is a total AccessPause. Unlike State, it is never older than a record that was read before.
-func (c *Catalog) AccessPaused(ctx context.Context) (bool, error) {
+func (c *UserRecords) AccessPaused(ctx context.Context) (bool, error) {
 	p, err := c.readPause(ctx)
 	return p.Total(), err
 }
 
-func (c *Catalog) readPause(ctx context.Context) (*AccessPause, error) {
+func (c *UserRecords) readPause(ctx context.Context) (*AccessPause, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, keyAccessPause)
@@ -76,7 +76,7 @@ func (c *Catalog) readPause(ctx context.Context) (*AccessPause, error) {
 }
 
 // ResumeAccess removes the AccessPause, if there is one.
-func (c *Catalog) ResumeAccess(ctx context.Context) error {
+func (c *UserRecords) ResumeAccess(ctx context.Context) error {
 	ctx, done := bound(ctx)
 	defer done()
 	res, _, err := c.commit(ctx, "", Txn{Then: []Op{{Key: keyAccessPause, Delete: true}}, Read: []string{keyAccessPause}})
@@ -91,7 +91,7 @@ func (c *Catalog) ResumeAccess(ctx context.Context) error {
 
 // dropShortLived deletes the join tokens and the shared secrets of a catalog that went back in time. They may have been
 // used up or replaced since, and new ones cost nothing. It spares those that follow another server's MarkReverted.
-func (c *Catalog) dropShortLived(ctx context.Context) error {
+func (c *Reconciler) dropShortLived(ctx context.Context) error {
 	for _, prefix := range []string{tokenPrefix, secretPrefix} {
 		kvs, _, err := c.scan(ctx, prefix, "", 0)
 		for i := 0; i < len(kvs) && err == nil; i++ {

@@ -91,10 +91,10 @@ func (c *Catalog) OwnersAbove(ctx context.Context, share int64) ([]string, error
 }
 
 // Admit is admit for a caller that lets a user add to a property of the servers, which UpdateMedium does not count.
-func (c *Catalog) Admit(owner string) error { return c.admit(owner) }
+func (c *client) Admit(owner string) error { return c.admit(owner) }
 
 // admit returns ErrNoSpace when owner may add nothing to the catalog.
-func (c *Catalog) admit(owner string) error {
+func (c *client) admit(owner string) error {
 	switch st := c.State(); {
 	case st.Restored != nil: // The media found on the nodes were admitted before the restore.
 	case st.Fullness.All:
@@ -106,7 +106,7 @@ func (c *Catalog) admit(owner string) error {
 }
 
 // admitEntry is admit for a new medium or directory, or one that gets a new owner.
-func (c *Catalog) admitEntry(owner string) error {
+func (c *Tree) admitEntry(owner string) error {
 	if len(owner) > maxElement && c.State().Restored == nil {
 		return fmt.Errorf("owner's name of %d bytes: want at most %d: %w", len(owner), maxElement, atoll.ErrInvalid)
 	}
@@ -114,7 +114,7 @@ func (c *Catalog) admitEntry(owner string) error {
 }
 
 // admitProps checks the properties that m is to have in place of old.
-func (c *Catalog) admitProps(old map[string]string, m Medium) error {
+func (c *Tree) admitProps(old map[string]string, m Medium) error {
 	if c.State().Restored != nil {
 		return nil
 	}
@@ -159,7 +159,7 @@ func propExcess(props map[string]string) (n int) {
 
 // begin waits, in order of arrival, until a change of names or records may run, and sets its timeout. The
 // caller calls done when it has finished.
-func (c *Catalog) begin(ctx context.Context) (_ context.Context, done func(), err error) {
+func (c *Tree) begin(ctx context.Context) (_ context.Context, done func(), err error) {
 	wait, cancel := bound(ctx)
 	defer cancel()
 	select {

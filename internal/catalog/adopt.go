@@ -10,11 +10,11 @@ import (
 
 // AdoptMedium enters a medium that only the nodes know, with its head, in one transaction. It returns ErrExist if
 // the name is taken, ErrConflict if the medium has a record, and ErrNotExist if it is a clone without its parent.
-func (c *Catalog) AdoptMedium(ctx context.Context, m Medium, h Head) (Medium, error) {
+func (c *Reconciler) AdoptMedium(ctx context.Context, m Medium, h Head) (Medium, error) {
 	if m.Parent == nil {
 		return c.insertFound(ctx, m, h)
 	}
-	parent, err := c.Medium(ctx, m.Parent.Medium)
+	parent, err := c.media.Medium(ctx, m.Parent.Medium)
 	if err == nil && parent.State == MediumDeleting {
 		err = atoll.ErrNotExist
 	}
@@ -25,12 +25,12 @@ func (c *Catalog) AdoptMedium(ctx context.Context, m Medium, h Head) (Medium, er
 }
 
 // AdoptCopyset is PutFoundCopyset for a running cluster. The set must be one that no medium in the catalog uses.
-func (c *Catalog) AdoptCopyset(ctx context.Context, set Copyset) error {
+func (c *Reconciler) AdoptCopyset(ctx context.Context, set Copyset) error {
 	return c.putCopyset(ctx, set, false)
 }
 
 // PostponeExpiry keeps a medium in the trash at least until a time, while State.Restored stands.
-func (c *Catalog) PostponeExpiry(ctx context.Context, m Medium, until time.Time) error {
+func (c *Reconciler) PostponeExpiry(ctx context.Context, m Medium, until time.Time) error {
 	if m.State != MediumTrashed || !m.Trash.Expires.Before(until) {
 		return nil
 	}

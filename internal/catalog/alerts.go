@@ -39,7 +39,7 @@ type AlertLog struct {
 }
 
 // AlertLog returns the record, which is empty if there is none.
-func (c *Catalog) AlertLog(ctx context.Context) (l AlertLog, err error) {
+func (c *EventLog) AlertLog(ctx context.Context) (l AlertLog, err error) {
 	l.Rev, err = c.readOptional(ctx, keyAlerts, &l)
 	if err != nil {
 		return AlertLog{}, fmt.Errorf("read the webhook's alerts: %w", err)
@@ -48,7 +48,7 @@ func (c *Catalog) AlertLog(ctx context.Context) (l AlertLog, err error) {
 }
 
 // SaveAlertLog replaces the record and updates l.Rev. It returns ErrConflict if the record has changed since l.Rev.
-func (c *Catalog) SaveAlertLog(ctx context.Context, l *AlertLog) error {
+func (c *EventLog) SaveAlertLog(ctx context.Context, l *AlertLog) error {
 	ctx, done := bound(ctx)
 	defer done()
 	res, err := c.putAt(ctx, keyAlerts, l.Rev, l)

@@ -82,7 +82,7 @@ func (a Authorities) Step(st *State, now time.Time) (next Authorities, waits []s
 // SetAuthorities records who is trusted, if nothing has changed since a.Rev. With
 // a.Leaked and only one left, the secrets go that all servers share. It returns when
 // this process knows it; ErrConflict.
-func (c *Catalog) SetAuthorities(ctx context.Context, a Authorities) error {
+func (c *TrustRecords) SetAuthorities(ctx context.Context, a Authorities) error {
 	ctx, done := bound(ctx)
 	defer done()
 	w := c.mark()

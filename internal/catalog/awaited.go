@@ -9,7 +9,7 @@ import (
 
 // AwaitNode records a node that joined after a restored backup was taken, and has not registered since. The node
 // counts as down until its disk takes the record over, or an operator removes it. A known node is left alone.
-func (c *Catalog) AwaitNode(ctx context.Context, id atoll.NodeID, host string) error {
+func (c *NodeRecords) AwaitNode(ctx context.Context, id atoll.NodeID, host string) error {
 	ctx, done := bound(ctx)
 	defer done()
 	var last uint32
@@ -29,7 +29,7 @@ func (c *Catalog) AwaitNode(ctx context.Context, id atoll.NodeID, host string) e
 }
 
 // awaitedRev returns the revision of the record that AwaitNode has written for a node, or 0 if there is none.
-func (c *Catalog) awaitedRev(ctx context.Context, id atoll.NodeID) (int64, error) {
+func (c *NodeRecords) awaitedRev(ctx context.Context, id atoll.NodeID) (int64, error) {
 	got, err := c.read(ctx, nodeKey(id))
 	if err != nil || got[0].Mod == 0 {
 		return 0, err

@@ -235,7 +235,7 @@ func Load(ctx context.Context, kv KV, b *Backup) error {
 	if err := b.check(); err != nil {
 		return err
 	}
-	c := &Catalog{kv: kv}
+	c := &client{kv: kv}
 	if _, err := kv.Get(ctx, keyCluster); err == nil {
 		return fmt.Errorf("load backup: the store holds a cluster: %w", atoll.ErrExist)
 	} else if !errors.Is(err, atoll.ErrNotExist) {

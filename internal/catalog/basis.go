@@ -55,7 +55,7 @@ func basisOf(key string) Basis {
 
 // ReadFacts reads each record of some bases once. It leaves out a basis with a record that cannot be decoded.
 // With an error, it returns the bases that it had read completely by then.
-func (c *Catalog) ReadFacts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
+func (c *UserRecords) ReadFacts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
 	records, err := c.readParts(ctx, bases)
 	if err != nil {
 		err = fmt.Errorf("read the records on which %d rights rest: %w", len(bases), err)
@@ -74,7 +74,7 @@ func (c *Catalog) ReadFacts(ctx context.Context, bases []Basis) (map[Basis]Facts
 }
 
 // readParts returns the Facts of those parts of some bases that can be decoded. It stops at the first read that fails.
-func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
+func (c *UserRecords) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts, error) {
 	wanted := map[string]Basis{}
 	for _, b := range bases {
 		for _, part := range b.Parts() {
@@ -105,7 +105,7 @@ func (c *Catalog) readParts(ctx context.Context, bases []Basis) (map[Basis]Facts
 	return records, nil
 }
 
-func (c *Catalog) decodePart(part Basis, stored KeyValue) (Facts, error) {
+func (c *UserRecords) decodePart(part Basis, stored KeyValue) (Facts, error) {
 	switch {
 	case stored.Mod == 0 && part.User == Root:
 		return Facts{User: &User{Name: Root, Admin: true, Created: c.State().Cluster.Created}}, nil
@@ -127,7 +127,7 @@ func (c *Catalog) decodePart(part Basis, stored KeyValue) (Facts, error) {
 
 // WatchBases calls begun, and from then on changed for each user, medium and access key whose record changes. It
 // returns an error when ctx ends, the watch breaks or the metadata is restored. A watch can also fall silent unnoticed.
-func (c *Catalog) WatchBases(ctx context.Context, begun func(), changed func(Basis)) error {
+func (c *UserRecords) WatchBases(ctx context.Context, begun func(), changed func(Basis)) error {
 	generation := c.State().Generation
 	first, done := bound(ctx)
 	res, err := c.query(first, Txn{Read: []string{keyCluster}})

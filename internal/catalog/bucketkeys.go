@@ -26,12 +26,12 @@ func (k *AccessKey) setBucket(m Medium) {
 }
 
 // findBuckets gives the keys that have a BucketID the present name of that medium, and sets BucketDeleted.
-func (c *Catalog) findBuckets(ctx context.Context, keys []AccessKey) error {
+func (c *AccessKeyRecords) findBuckets(ctx context.Context, keys []AccessKey) error {
 	targets := make([]Grant, len(keys))
 	for i, k := range keys {
 		targets[i].Medium = k.BucketID
 	}
-	media, err := c.GrantedMedia(ctx, targets)
+	media, err := c.media.GrantedMedia(ctx, targets)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (c *Catalog) findBuckets(ctx context.Context, keys []AccessKey) error {
 
 // bindKeysTo gives a BucketID to the keys that reach a medium by its name, before it loses that name or its owner.
 // That changes nobody's rights, so it need not be in the same transaction, which could not hold all keys.
-func (c *Catalog) bindKeysTo(ctx context.Context, m Medium) error {
+func (c *AccessKeyRecords) bindKeysTo(ctx context.Context, m Medium) error {
 	if m.Kind != KindFS || strings.Contains(m.Name, "/") {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (c *Catalog) bindKeysTo(ctx context.Context, m Medium) error {
 }
 
 // RebindAccessKey gives a key whose bucket was deleted the one that this very key has created in its place.
-func (c *Catalog) RebindAccessKey(ctx context.Context, id string, bucket atoll.MediumID) error {
+func (c *AccessKeyRecords) RebindAccessKey(ctx context.Context, id string, bucket atoll.MediumID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	for {

@@ -61,14 +61,14 @@ func (k CarriedKey) record() AccessKey {
 // KeyImport adds the access keys of another cluster. It reads the existing ones only once, and is
 // for one goroutine.
 type KeyImport struct {
-	cat     *Catalog
+	cat     *AccessKeyRecords
 	ring    *crypt.Keyring
 	have    map[string]AccessKey
 	perUser map[string]int
 }
 
 // ImportKeys begins an import.
-func (c *Catalog) ImportKeys(ctx context.Context, ring *crypt.Keyring) (*KeyImport, error) {
+func (c *AccessKeyRecords) ImportKeys(ctx context.Context, ring *crypt.Keyring) (*KeyImport, error) {
 	keys, err := c.AccessKeys(ctx)
 	in := &KeyImport{cat: c, ring: ring, have: map[string]AccessKey{}, perUser: map[string]int{}}
 	for _, k := range keys {
@@ -135,7 +135,7 @@ func (in *KeyImport) put(ctx context.Context, carried CarriedKey, k AccessKey) e
 }
 
 // ActivateAccessKey gives a key on standby to its user u. It returns ErrConflict if the key has changed since it was read.
-func (c *Catalog) ActivateAccessKey(ctx context.Context, k AccessKey, u User, ring *crypt.Keyring) error {
+func (c *AccessKeyRecords) ActivateAccessKey(ctx context.Context, k AccessKey, u User, ring *crypt.Keyring) error {
 	k.Standby, k.UserCreated = false, u.Created
 	if err := c.putAccessKey(ctx, k, ring); err != nil {
 		return fmt.Errorf("activate access key %s: %w", k.ID, err)
@@ -145,7 +145,7 @@ func (c *Catalog) ActivateAccessKey(ctx context.Context, k AccessKey, u User, ri
 
 // DetachAccessKey notes that a mirror no longer brings a key. If no other does, the key is removed
 // unless keep is set. It returns ErrConflict if the key has changed since it was read.
-func (c *Catalog) DetachAccessKey(ctx context.Context, k AccessKey, mirror string, keep bool, ring *crypt.Keyring) error {
+func (c *AccessKeyRecords) DetachAccessKey(ctx context.Context, k AccessKey, mirror string, keep bool, ring *crypt.Keyring) error {
 	k.Mirrors = slices.DeleteFunc(slices.Clone(k.Mirrors), func(id string) bool { return id == mirror })
 	if len(k.Mirrors) == 0 && !keep {
 		return c.removeAccessKey(ctx, k)

@@ -27,23 +27,41 @@ import (
 // most, and the mark of its writer tells whether it happened. A change that
 // returns ErrTimeout may or may not have been done; after any other error it was
 // not, or (ErrConflict, ErrFenced) somebody else changed the same thing since.
+//
+// Most methods belong to the parts in parts.go. Catalog itself has backups, upgrades, the cluster's key,
+// and small records such as settings, schedules and usage.
 type Catalog struct {
+	*client
+	*AccessKeyRecords
+	*CopysetRecords
+	*EventLog
+	*HeadRecords
+	*MediaRecords
+	*NodeRecords
+	*Reconciler
+	*RemoteRecords
+	*Sessions
+	*Tree
+	*TrustRecords
+	*UserRecords
+
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+// client is what all parts share: reads and transactions that outlast lost answers, and the watched State.
+type client struct {
 	kv      KV
 	log     *slog.Logger
 	metrics *Metrics
 	random  *lockedReader
 	clock   *clock.Clock
-	numbers numberPool
-	changes chan struct{} // a slot for each running change of names or records
 	state   atomic.Pointer[view]
-	lastDir atomic.Pointer[decodedDir]
 	ends    sessionEnds
 
 	reads, writes patience
 
 	unfollow atomic.Pointer[context.CancelFunc] // ends the present watch
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
 }
 
 // Options of OpenWith.
@@ -77,8 +95,7 @@ func Open(ctx context.Context, kv KV, log *slog.Logger) (*Catalog, error) {
 // OpenWith loads the cluster's state and starts to watch it. The caller closes
 // kv after the Catalog. ErrVersion when the cluster is newer than this program.
 func OpenWith(ctx context.Context, kv KV, opts Options) (*Catalog, error) {
-	c := &Catalog{kv: kv, log: opts.Log, metrics: opts.Metrics, random: &lockedReader{r: opts.Rand}, clock: clock.OrMachine(opts.Clock)}
-	c.numbers.lock, c.changes = make(chan struct{}, 1), make(chan struct{}, maxChanges)
+	c := assemble(&client{kv: kv, log: opts.Log, metrics: opts.Metrics, random: &lockedReader{r: opts.Rand}, clock: clock.OrMachine(opts.Clock)})
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
@@ -144,7 +161,7 @@ func (c *Catalog) Init(ctx context.Context, want Cluster) (Cluster, error) {
 // if w is empty, whose first Read is one that it deletes. Lost answers are made good by asking again.
 // It reports whether the transaction was done; Got is as it was before it, or
 // why it was not.
-func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
+func (c *client) commit(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
 	start, unknown, backoff := time.Now(), false, retry.NewBackoff(retryWait, retryMax)
 	before := c.rev()
 	defer func() { c.metrics.took(time.Since(start).Seconds()) }()
@@ -187,7 +204,7 @@ func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool,
 }
 
 // try sends a transaction once, and tells p how long its answer took.
-func (c *Catalog) try(ctx context.Context, t Txn, limit time.Duration, p *patience) (TxnResult, error) {
+func (c *client) try(ctx context.Context, t Txn, limit time.Duration, p *patience) (TxnResult, error) {
 	ctx, done := context.WithTimeout(ctx, limit)
 	defer done()
 	start := time.Now()
@@ -199,7 +216,7 @@ func (c *Catalog) try(ctx context.Context, t Txn, limit time.Duration, p *patien
 }
 
 // rev returns the revision of the state, 0 before there is one.
-func (c *Catalog) rev() int64 {
+func (c *client) rev() int64 {
 	if v := c.state.Load(); v != nil {
 		return v.Rev
 	}
@@ -233,13 +250,13 @@ func definite(err error) bool {
 }
 
 // read gets several keys at one revision, in order; Mod 0 where there is none.
-func (c *Catalog) read(ctx context.Context, keys ...string) ([]KeyValue, error) {
+func (c *client) read(ctx context.Context, keys ...string) ([]KeyValue, error) {
 	res, err := c.query(ctx, Txn{Read: keys})
 	return res.Got, err
 }
 
 // query runs a transaction that only reads, retrying while the store does not answer.
-func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
+func (c *client) query(ctx context.Context, t Txn) (TxnResult, error) {
 	backoff := retry.NewBackoff(retryWait, retryMax)
 	for limit := c.reads.first(); ; limit = c.reads.after(limit) {
 		res, err := c.try(ctx, t, limit, &c.reads)
@@ -253,19 +270,19 @@ func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
 }
 
 // mark draws the mark of one write.
-func (c *Catalog) mark() string {
+func (c *client) mark() string {
 	var b [8]byte
 	c.random.fill(b[:])
 	return hex.EncodeToString(b[:])
 }
 
-func (c *Catalog) newUUID() (id atoll.UUID) {
+func (c *client) newUUID() (id atoll.UUID) {
 	c.random.fill(id[:])
 	return id
 }
 
 // NextMediumID draws the identity of a new medium; never 0.
-func (c *Catalog) NextMediumID() atoll.MediumID {
+func (c *Tree) NextMediumID() atoll.MediumID {
 	for {
 		var b [8]byte
 		c.random.fill(b[:])

@@ -61,7 +61,7 @@ func decodeCertificate(kv KeyValue) (Certificate, error) {
 // NoteCertificate records that a certificate is issued, before it is given out, and
 // returns when: that is later than n.Issued if others were revoked in the same second.
 // ErrDenied for a server whose certificates were revoked. It forgets what has expired.
-func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time, error) {
+func (c *TrustRecords) NoteCertificate(ctx context.Context, n Certificate) (time.Time, error) {
 	n.Issued = n.Issued.UTC().Truncate(time.Second)
 	at := n.Issued
 	_, err := c.changeCertificate(ctx, n, func(have *Certificate) (secrets bool, err error) {
@@ -92,7 +92,7 @@ func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time
 // RevokeCertificate makes all certificates void that a server or user has; until is the
 // end of the last one that may be unknown. With those of a server go the secrets that
 // all servers share. It returns when this process knows it.
-func (c *Catalog) RevokeCertificate(ctx context.Context, n Certificate, until time.Time) (Certificate, error) {
+func (c *TrustRecords) RevokeCertificate(ctx context.Context, n Certificate, until time.Time) (Certificate, error) {
 	return c.changeCertificate(ctx, n, func(have *Certificate) (secrets bool, err error) {
 		have.Revoked = now().UTC().Truncate(time.Second)
 		if have.Issued.After(have.Revoked) { // by a clock that is ahead
@@ -105,7 +105,7 @@ func (c *Catalog) RevokeCertificate(ctx context.Context, n Certificate, until ti
 	})
 }
 
-func (c *Catalog) changeCertificate(ctx context.Context, n Certificate, change func(*Certificate) (secrets bool, err error)) (Certificate, error) {
+func (c *TrustRecords) changeCertificate(ctx context.Context, n Certificate, change func(*Certificate) (secrets bool, err error)) (Certificate, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	key := certPrefix + n.Subject()
@@ -142,7 +142,7 @@ func (c *Catalog) changeCertificate(ctx context.Context, n Certificate, change f
 const keepExpired = 24 * time.Hour
 
 // dropCertificates forgets those that have expired, but none that was revoked: the clock may be wrong.
-func (c *Catalog) dropCertificates(ctx context.Context) error {
+func (c *TrustRecords) dropCertificates(ctx context.Context) error {
 	for subject, old := range c.State().Certificates {
 		if !c.clock.Read().Passed(old.Issued, old.Expires.Add(keepExpired)) || !old.Revoked.IsZero() {
 			continue

@@ -130,7 +130,7 @@ func parseClassNeed(key string) (ClassNeed, error) {
 
 // SetClassNeeded records whether any medium has a need. Creating or changing a medium sets the mark, and
 // only this method clears it.
-func (c *Catalog) SetClassNeeded(ctx context.Context, n ClassNeed, needed bool) error {
+func (c *CopysetRecords) SetClassNeeded(ctx context.Context, n ClassNeed, needed bool) error {
 	return c.setWanted(ctx, classNeedKey(n), needed)
 }
 
@@ -198,14 +198,14 @@ func (st *State) ClassLayout() uint32 {
 
 // SetNodeLabel sets the class of a node; "" returns it to the detected one. ErrNotExist; ErrInvalid for a
 // bad name or a removed node.
-func (c *Catalog) SetNodeLabel(ctx context.Context, id atoll.NodeID, label string) error {
+func (c *NodeRecords) SetNodeLabel(ctx context.Context, id atoll.NodeID, label string) error {
 	if err := CheckClass(label); label != "" && err != nil {
 		return err
 	}
 	return c.changeNodeClass(ctx, id, func(n *Node) { n.Label = label })
 }
 
-func (c *Catalog) changeNodeClass(ctx context.Context, id atoll.NodeID, change func(*Node)) error {
+func (c *NodeRecords) changeNodeClass(ctx context.Context, id atoll.NodeID, change func(*Node)) error {
 	_, err := c.changeRecord(ctx, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
@@ -220,7 +220,7 @@ func (c *Catalog) changeNodeClass(ctx context.Context, id atoll.NodeID, change f
 }
 
 // SetCopysetClass stores set.Class. It does nothing if the copyset has changed since it was read.
-func (c *Catalog) SetCopysetClass(ctx context.Context, set Copyset) error {
+func (c *CopysetRecords) SetCopysetClass(ctx context.Context, set Copyset) error {
 	ctx, done := bound(ctx)
 	defer done()
 	if _, err := c.putStateAt(ctx, copysetKey(set.ID), set.Rev, set); err != nil && err != errRaced {

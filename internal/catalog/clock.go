@@ -11,10 +11,10 @@ import (
 const keyClock = statePrefix + "clock"
 
 // Clock returns this process's clock, which the catalog keeps informed of the cluster's record of time.
-func (c *Catalog) Clock() *clock.Clock { return c.clock }
+func (c *client) Clock() *clock.Clock { return c.clock }
 
 // now is the time without its monotonic part, as records keep it.
-func (c *Catalog) now() time.Time { return c.clock.Now().UTC().Round(0) }
+func (c *client) now() time.Time { return c.clock.Now().UTC().Round(0) }
 
 // RecordTime records the cluster's time if that is due, and returns by how much it has jumped since the last record.
 // The leader calls it. It returns ErrConflict if the record has changed meanwhile.

@@ -45,7 +45,7 @@ func wrapf(err error, format string, args ...any) error {
 }
 
 // apply is commit, but returns errRaced if the conditions did not hold.
-func (c *Catalog) apply(ctx context.Context, w string, t Txn) (TxnResult, error) {
+func (c *client) apply(ctx context.Context, w string, t Txn) (TxnResult, error) {
 	res, ok, err := c.commit(ctx, w, t)
 	if err == nil && !ok {
 		err = errRaced
@@ -54,7 +54,7 @@ func (c *Catalog) apply(ctx context.Context, w string, t Txn) (TxnResult, error)
 }
 
 // applyToState is apply, and waits for State to show the change.
-func (c *Catalog) applyToState(ctx context.Context, w string, t Txn) (TxnResult, error) {
+func (c *client) applyToState(ctx context.Context, w string, t Txn) (TxnResult, error) {
 	res, err := c.apply(ctx, w, t)
 	if err == nil {
 		c.await(ctx, res.Rev)
@@ -63,7 +63,7 @@ func (c *Catalog) applyToState(ctx context.Context, w string, t Txn) (TxnResult,
 }
 
 // changeState commits a transaction whose condition may fail, and waits for State to show it.
-func (c *Catalog) changeState(ctx context.Context, w string, t Txn) error {
+func (c *client) changeState(ctx context.Context, w string, t Txn) error {
 	ctx, done := bound(ctx)
 	defer done()
 	res, ok, err := c.commit(ctx, w, t)
@@ -78,7 +78,7 @@ func (c *Catalog) changeState(ctx context.Context, w string, t Txn) error {
 
 // putAt writes a record if its key has revision rev, which is 0 for a missing key, and further conditions hold.
 // Otherwise it returns errRaced. Got has the key as it was before.
-func (c *Catalog) putAt(ctx context.Context, key string, rev int64, record any, also ...Cmp) (TxnResult, error) {
+func (c *client) putAt(ctx context.Context, key string, rev int64, record any, also ...Cmp) (TxnResult, error) {
 	w := c.mark()
 	return c.apply(ctx, w, Txn{
 		If:   append([]Cmp{{Key: key, Rev: rev}}, also...),
@@ -88,7 +88,7 @@ func (c *Catalog) putAt(ctx context.Context, key string, rev int64, record any, 
 }
 
 // putStateAt is putAt, and waits for State to show the record.
-func (c *Catalog) putStateAt(ctx context.Context, key string, rev int64, record any, also ...Cmp) (TxnResult, error) {
+func (c *client) putStateAt(ctx context.Context, key string, rev int64, record any, also ...Cmp) (TxnResult, error) {
 	res, err := c.putAt(ctx, key, rev, record, also...)
 	if err == nil {
 		c.await(ctx, res.Rev)
@@ -99,7 +99,7 @@ func (c *Catalog) putStateAt(ctx context.Context, key string, rev int64, record 
 // changeRecord reads a record of the state, lets change edit it, and writes it back if change says so and
 // nobody else has written in between; otherwise it starts over. It returns ErrNotExist if one of the keys in
 // needs is missing.
-func (c *Catalog) changeRecord[T any](ctx context.Context, key string, needs []string, change func(record *T, found bool) (write bool, err error)) (result T, err error) {
+func (c *client) changeRecord[T any](ctx context.Context, key string, needs []string, change func(record *T, found bool) (write bool, err error)) (result T, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	err = retryRaces(func() error {
@@ -132,7 +132,7 @@ func (c *Catalog) changeRecord[T any](ctx context.Context, key string, needs []s
 
 // addRecord creates a record, or returns ErrExist. same recognizes the record if the reply to its
 // creation was lost, and another server has changed it since.
-func (c *Catalog) addRecord[T any](ctx context.Context, key string, needs []string, record T, same func(T) bool) error {
+func (c *client) addRecord[T any](ctx context.Context, key string, needs []string, record T, same func(T) bool) error {
 	sent := false
 	_, err := c.changeRecord(ctx, key, needs, func(old *T, found bool) (bool, error) {
 		switch {
@@ -147,18 +147,18 @@ func (c *Catalog) addRecord[T any](ctx context.Context, key string, needs []stri
 	return err
 }
 
-func (c *Catalog) removeRecord(ctx context.Context, key string) error {
+func (c *client) removeRecord(ctx context.Context, key string) error {
 	return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 }
 
 // deleteExactly deletes a key if it has revision rev. Otherwise it returns errRaced.
-func (c *Catalog) deleteExactly(ctx context.Context, key string, rev int64) error {
+func (c *client) deleteExactly(ctx context.Context, key string, rev int64) error {
 	_, err := c.apply(ctx, "", Txn{If: []Cmp{{Key: key, Rev: rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 	return err
 }
 
 // deleteAt is deleteExactly for a caller who leaves a newer revision alone.
-func (c *Catalog) deleteAt(ctx context.Context, key string, rev int64) error {
+func (c *client) deleteAt(ctx context.Context, key string, rev int64) error {
 	if err := c.deleteExactly(ctx, key, rev); err != errRaced {
 		return err
 	}
@@ -166,7 +166,7 @@ func (c *Catalog) deleteAt(ctx context.Context, key string, rev int64) error {
 }
 
 // deleteIfPresent reads a key and deletes that revision of it. A key that is written in between stays.
-func (c *Catalog) deleteIfPresent(ctx context.Context, key string) (found bool, err error) {
+func (c *client) deleteIfPresent(ctx context.Context, key string) (found bool, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, key)
@@ -178,7 +178,7 @@ func (c *Catalog) deleteIfPresent(ctx context.Context, key string) (found bool, 
 
 // deleteLatest deletes a key, also if it is written meanwhile. It retries until its deadline, since each lost race is
 // another change's success.
-func (c *Catalog) deleteLatest(ctx context.Context, key string) (found bool, err error) {
+func (c *client) deleteLatest(ctx context.Context, key string) (found bool, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	for {

@@ -11,7 +11,7 @@ import (
 // EnsureCopyset finds or makes the copyset with exactly these members, in any
 // order. One that was retired takes new segments again. ErrInvalid for no
 // members, too many or the same twice; ErrNotExist for an unknown node.
-func (c *Catalog) EnsureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, error) {
+func (c *CopysetRecords) EnsureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, error) {
 	sorted := slices.Clone(nodes)
 	slices.Sort(sorted)
 	if len(sorted) == 0 || len(sorted) > atoll.MaxShards || len(slices.Compact(slices.Clone(sorted))) != len(sorted) {
@@ -24,7 +24,7 @@ func (c *Catalog) EnsureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copy
 	return set, wrapf(err, "make copyset of nodes %v", sorted)
 }
 
-func (c *Catalog) ensureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, error) {
+func (c *CopysetRecords) ensureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copyset, error) {
 	got, err := c.read(ctx, membersKey(nodes), keyLastSet)
 	if err != nil {
 		return Copyset{}, err
@@ -43,7 +43,7 @@ func (c *Catalog) ensureCopyset(ctx context.Context, nodes []atoll.NodeID) (Copy
 	return c.newCopyset(ctx, Copyset{ID: last + 1, Nodes: nodes, Version: 1}, got[1].Mod)
 }
 
-func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (Copyset, error) {
+func (c *CopysetRecords) newCopyset(ctx context.Context, set Copyset, lastRev int64) (Copyset, error) {
 	w := c.mark()
 	t := Txn{
 		If: []Cmp{{Key: keyLastSet, Rev: lastRev}, {Key: membersKey(set.Nodes)}},
@@ -77,7 +77,7 @@ func (c *Catalog) newCopyset(ctx context.Context, set Copyset, lastRev int64) (C
 
 // RetireCopyset says whether a copyset takes no new segments. What it holds
 // stays where it is. ErrNotExist; ErrBusy while a member is being replaced.
-func (c *Catalog) RetireCopyset(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
+func (c *CopysetRecords) RetireCopyset(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	set, err := retryRacesFor(func() (Copyset, error) { return c.retire(ctx, id, retired) })
@@ -85,7 +85,7 @@ func (c *Catalog) RetireCopyset(ctx context.Context, id atoll.CopysetID, retired
 }
 
 // retire sets Retired; errRaced if the record changed meanwhile.
-func (c *Catalog) retire(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
+func (c *CopysetRecords) retire(ctx context.Context, id atoll.CopysetID, retired bool) (Copyset, error) {
 	got, err := c.read(ctx, copysetKey(id))
 	if err != nil {
 		return Copyset{}, err

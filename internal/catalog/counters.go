@@ -46,7 +46,7 @@ type CounterReading struct {
 }
 
 // ReadCounter reads a node's counter from the store, since State may be late or come from before a revert.
-func (c *Catalog) ReadCounter(ctx context.Context, id atoll.NodeID) (r CounterReading, err error) {
+func (c *NodeRecords) ReadCounter(ctx context.Context, id atoll.NodeID) (r CounterReading, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, counterKey(id), keyGeneration, keyRestored)
@@ -67,7 +67,7 @@ func (c *Catalog) ReadCounter(ctx context.Context, id atoll.NodeID) (r CounterRe
 
 // PutCounter replaces the counter of a node that the session serves, and returns it with its new revision.
 // It returns ErrConflict if the counter has changed since it was read, or if the node is served elsewhere.
-func (c *Catalog) PutCounter(ctx context.Context, s *Session, id atoll.NodeID, counter Counter) (Counter, error) {
+func (c *NodeRecords) PutCounter(ctx context.Context, s *Session, id atoll.NodeID, counter Counter) (Counter, error) {
 	s.mu.Lock()
 	registered, serves := s.mu.serves[id]
 	s.mu.Unlock()
@@ -86,7 +86,7 @@ func (c *Catalog) PutCounter(ctx context.Context, s *Session, id atoll.NodeID, c
 }
 
 // MarkCurrent records that a node no longer counts as reverted. Unless complete is 0, the node had all its replicas in that generation.
-func (c *Catalog) MarkCurrent(ctx context.Context, id atoll.NodeID, complete int64) error {
+func (c *NodeRecords) MarkCurrent(ctx context.Context, id atoll.NodeID, complete int64) error {
 	_, err := c.changeRecord(ctx, counterKey(id), nil, func(counter *Counter, _ bool) (bool, error) {
 		before := *counter
 		counter.Reverted, counter.Complete = false, max(counter.Complete, complete)

@@ -5,7 +5,7 @@ import (
 )
 
 // Directories returns the directories that have a record, each before those inside it.
-func (c *Catalog) Directories(ctx context.Context) ([]Directory, error) {
+func (c *MediaRecords) Directories(ctx context.Context) ([]Directory, error) {
 	all, err := c.readAll(ctx, Scan{Prefix: dirPrefix}, func(kv KeyValue) (Directory, error) {
 		d, err := decodeDir(kv)
 		return *d, err

@@ -5,7 +5,8 @@
 //
 // The layers: package kv is an ordered store with transactions, watches and
 // leases; Catalog gives it types and keeps a State up to date; Session is the
-// lease of a process. format.go draws the keys and values.
+// lease of a process. format.go draws the keys and values, parts.go divides
+// Catalog, and conditional.go has the loop in which a change is decided.
 //
 // Life of an ownership: a process opens a Session; Acquire raises the medium's
 // epoch, on condition that the former owner's lease has ended; the owner changes

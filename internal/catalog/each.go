@@ -5,7 +5,7 @@ import (
 )
 
 // EachMedium calls fn for every live medium of a kind, or of all if it is empty.
-func (c *Catalog) EachMedium(ctx context.Context, kind MediumKind, fn func(Medium)) error {
+func (c *MediaRecords) EachMedium(ctx context.Context, kind MediumKind, fn func(Medium)) error {
 	for after := ""; ; {
 		recs, err := c.Media(ctx, after, 1000)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 // ends with its session or with Resign. Like every lease it is no mutual
 // exclusion: what a leader does is guarded by revisions and epochs besides.
 type Leadership struct {
-	c   *Catalog
+	c   *client
 	s   *Session
 	key string
 	rev int64
@@ -25,11 +25,11 @@ const campaignEvery = time.Second // the election is looked at anew, though noth
 // Campaign waits until the session's process is elected to the office, or ctx
 // ends (its error), or the session is lost (ErrFenced). name is an element of a
 // medium's name.
-func (c *Catalog) Campaign(ctx context.Context, s *Session, name string) (*Leadership, error) {
+func (c *Sessions) Campaign(ctx context.Context, s *Session, name string) (*Leadership, error) {
 	if err := ValidateName(name); err != nil || strings.Contains(name, "/") {
 		return nil, fmt.Errorf("campaign for %q: %w", name, atoll.ErrInvalid)
 	}
-	l := &Leadership{c: c, s: s, key: electPrefix + name}
+	l := &Leadership{c: c.client, s: s, key: electPrefix + name}
 	t := time.NewTimer(campaignEvery)
 	defer t.Stop()
 	for {
@@ -59,7 +59,7 @@ func (c *Catalog) Campaign(ctx context.Context, s *Session, name string) (*Leade
 }
 
 // Elect returns the process that holds an office, and stands for it if it is vacant. It returns zero if ctx ends first.
-func (c *Catalog) Elect(ctx context.Context, s *Session, name string) atoll.UUID {
+func (c *Sessions) Elect(ctx context.Context, s *Session, name string) atoll.UUID {
 	if holder := c.State().Leaders[name]; !holder.IsZero() {
 		return holder
 	}
@@ -124,7 +124,7 @@ func (l *Leadership) stand(ctx context.Context) (bool, error) {
 
 // Abdicate gives up an office that the session's process may still hold, because an
 // earlier Resign had no answer. Not to hold it is no error.
-func (c *Catalog) Abdicate(ctx context.Context, s *Session, name string) error {
+func (c *Sessions) Abdicate(ctx context.Context, s *Session, name string) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := electPrefix + name

@@ -60,7 +60,7 @@ func (s *Session) SetKeys(ctx context.Context, ids []crypt.KeyID) error {
 }
 
 // Encryption reads the current encryption record from etcd; State may lag behind it.
-func (c *Catalog) Encryption(ctx context.Context) (e Encryption, err error) {
+func (c *client) Encryption(ctx context.Context) (e Encryption, err error) {
 	e.Rev, err = c.readOptional(ctx, keyEncryption, &e)
 	if err != nil {
 		return Encryption{}, fmt.Errorf("read the cluster's key id: %w", err)
@@ -99,7 +99,7 @@ func (c *Catalog) putEncryption(ctx context.Context, e Encryption) error {
 
 // keyInForce returns a transaction condition that the cluster key is unchanged. It fails with ErrKeyChanged unless key
 // is wrapped with that key, or both are absent.
-func (c *Catalog) keyInForce(key crypt.Wrapped) (Cmp, error) {
+func (c *Tree) keyInForce(key crypt.Wrapped) (Cmp, error) {
 	e := c.State().Encryption
 	if key.KeyID() != e.Key {
 		return Cmp{}, ErrKeyChanged
@@ -108,7 +108,7 @@ func (c *Catalog) keyInForce(key crypt.Wrapped) (Cmp, error) {
 }
 
 // createKeyed is like create, but requires the medium to have a key if and only if the cluster has one.
-func (c *Catalog) createKeyed(ctx context.Context, w string, m Medium) (Txn, error) {
+func (c *Tree) createKeyed(ctx context.Context, w string, m Medium) (Txn, error) {
 	cond, err := c.keyInForce(m.Key)
 	if err != nil {
 		return Txn{}, err
@@ -233,7 +233,7 @@ func (c *Catalog) FinishRotation(ctx context.Context, ring *crypt.Keyring) (chan
 }
 
 // EachRecord calls fn for every medium, in whatever state, that exists throughout the call.
-func (c *Catalog) EachRecord(ctx context.Context, fn func(Medium) error) error {
+func (c *MediaRecords) EachRecord(ctx context.Context, fn func(Medium) error) error {
 	return c.each(ctx, recordPrefix, decodeMedium, fn)
 }
 

@@ -54,7 +54,7 @@ func (e *Event) Clip() {
 }
 
 // Note records 1 to MaxEventsAtOnce events, all or none.
-func (c *Catalog) Note(ctx context.Context, events ...Event) error {
+func (c *EventLog) Note(ctx context.Context, events ...Event) error {
 	if len(events) == 0 || len(events) > MaxEventsAtOnce {
 		return fmt.Errorf("record %d events at once: %w", len(events), atoll.ErrInvalid)
 	}
@@ -83,7 +83,7 @@ func EventID(t time.Time) string {
 
 // Events returns all events with IDs above after, oldest first, and the revision of
 // the store that shows them.
-func (c *Catalog) Events(ctx context.Context, after string) ([]Event, int64, error) {
+func (c *EventLog) Events(ctx context.Context, after string) ([]Event, int64, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, rev, err := c.scan(ctx, eventPrefix, eventPrefix+after, 0)
@@ -104,7 +104,7 @@ func (c *Catalog) Events(ctx context.Context, after string) ([]Event, int64, err
 // FollowEvents calls fn for each event after revision rev until ctx ends, the store
 // cannot be heard, or fn fails, and returns why. The caller looks at Events again
 // and goes on from there.
-func (c *Catalog) FollowEvents(ctx context.Context, rev int64, fn func(Event) error) error {
+func (c *EventLog) FollowEvents(ctx context.Context, rev int64, fn func(Event) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	batches := c.kv.Watch(ctx, eventPrefix, rev+1)
 	defer func() {
@@ -136,7 +136,7 @@ func (c *Catalog) FollowEvents(ctx context.Context, rev int64, fn func(Event) er
 }
 
 // TrimEvents forgets what exceeds keep events in a class, or the limit of flushes and of refusals. It returns how many went.
-func (c *Catalog) TrimEvents(ctx context.Context, keep int) (int, error) {
+func (c *EventLog) TrimEvents(ctx context.Context, keep int) (int, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, eventPrefix, "", 0)

@@ -36,7 +36,7 @@ func checkCredentials(id, secret string) error {
 }
 
 // AddForeignKey is CreateAccessKey for a key that has its ID and secret already. It returns ErrExist if the ID is taken.
-func (c *Catalog) AddForeignKey(ctx context.Context, k AccessKey, secret string, ring *crypt.Keyring) (AccessKey, error) {
+func (c *AccessKeyRecords) AddForeignKey(ctx context.Context, k AccessKey, secret string, ring *crypt.Keyring) (AccessKey, error) {
 	k.Stored, k.Key, k.Rev, k.Created = []byte(secret), nil, 0, now()
 	if err := c.addForeignKey(ctx, k, ring); err != nil {
 		return AccessKey{}, fmt.Errorf("import an access key for user %q: %w", k.User, err)
@@ -45,7 +45,7 @@ func (c *Catalog) AddForeignKey(ctx context.Context, k AccessKey, secret string,
 	return k, nil
 }
 
-func (c *Catalog) addForeignKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
+func (c *AccessKeyRecords) addForeignKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
 	ctx, done := bound(ctx)
 	defer done()
 	if err := checkCredentials(k.ID, string(k.Stored)); err != nil {

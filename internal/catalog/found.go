@@ -18,18 +18,18 @@ import (
 func comparing() Cmp { return Cmp{Key: keyRestored, Kind: IfExists} }
 
 // PutFoundCopyset records the members of a copyset, old or unknown, as nodes show them.
-func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
+func (c *Reconciler) PutFoundCopyset(ctx context.Context, set Copyset) error {
 	return c.putCopyset(ctx, set, true)
 }
 
 // putCopyset records a copyset's members. With restored, it does so only while State.Restored stands.
-func (c *Catalog) putCopyset(ctx context.Context, set Copyset, restored bool) error {
+func (c *Reconciler) putCopyset(ctx context.Context, set Copyset, restored bool) error {
 	ctx, done := bound(ctx)
 	defer done()
 	return wrapf(retryRaces(func() error { return c.tryPutCopyset(ctx, set, restored) }), "record copyset %v", set.ID)
 }
 
-func (c *Catalog) tryPutCopyset(ctx context.Context, set Copyset, restored bool) error {
+func (c *Reconciler) tryPutCopyset(ctx context.Context, set Copyset, restored bool) error {
 	got, err := c.read(ctx, copysetKey(set.ID), membersKey(set.Nodes), keyLastSet)
 	if err != nil {
 		return err
@@ -87,19 +87,19 @@ var errCompared = fmt.Errorf("the metadata were compared with the nodes by other
 
 // PutFoundHead records the state of a medium that nodes show. The medium's record is
 // there already.
-func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
+func (c *Reconciler) PutFoundHead(ctx context.Context, h Head) error {
 	return c.putFoundHead(ctx, h, Head.past)
 }
 
 // PutEarlierHead is PutFoundHead for disks that have gone back in time. The medium forgets the later segments that its head lists.
-func (c *Catalog) PutEarlierHead(ctx context.Context, h Head) error {
+func (c *Reconciler) PutEarlierHead(ctx context.Context, h Head) error {
 	return c.putFoundHead(ctx, h, func(h, old Head) Head {
 		h.Epoch = max(h.Epoch, old.Epoch)
 		return h
 	})
 }
 
-func (c *Catalog) putFoundHead(ctx context.Context, h Head, merge func(found, old Head) Head) error {
+func (c *Reconciler) putFoundHead(ctx context.Context, h Head, merge func(found, old Head) Head) error {
 	ctx, done := bound(ctx)
 	defer done()
 	h.Process, h.SoleWriter, h.Keys, h.Kept, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0, 0
@@ -157,13 +157,13 @@ func (h Head) past(old Head) Head {
 // PutFoundMedium records a medium that the backup does not know, or knows as it was
 // before. If its name is another's by now it gets one beside it, or "found-ID" if there
 // can be none. A clone's pin on its parent is made anew.
-func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) {
+func (c *Reconciler) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) {
 	return withFreeName(m, 0, func(m Medium) (Medium, error) { return c.putFoundMedium(ctx, m) })
 }
 
 // PutFoundProps replaces the record that was read at m.Rev, whose properties the caller has changed. Unlike UpdateMedium
 // it checks no other field, so no record can hold up the reconciliation. It may fail with ErrConflict.
-func (c *Catalog) PutFoundProps(ctx context.Context, m Medium) error {
+func (c *Reconciler) PutFoundProps(ctx context.Context, m Medium) error {
 	ctx, done := bound(ctx)
 	defer done()
 	_, err := c.putAt(ctx, recordKey(m.ID), m.Rev, m, comparing())
@@ -171,8 +171,8 @@ func (c *Catalog) PutFoundProps(ctx context.Context, m Medium) error {
 }
 
 // YieldName frees a live medium's name for a newer claim. The medium gets a name as from PutFoundMedium.
-func (c *Catalog) YieldName(ctx context.Context, m Medium) (Medium, error) {
-	return withFreeName(m, 1, func(m Medium) (Medium, error) { return c.UpdateMedium(ctx, m) })
+func (c *Reconciler) YieldName(ctx context.Context, m Medium) (Medium, error) {
+	return withFreeName(m, 1, func(m Medium) (Medium, error) { return c.tree.UpdateMedium(ctx, m) })
 }
 
 // withFreeName calls put until it accepts a name. Number 0 is the medium's own name, and first is the number to begin with.
@@ -199,10 +199,10 @@ func (m Medium) HasSubstituteFor(name string) bool {
 	return strings.HasPrefix(m.Name, name+"-found-") || m.Name == "found-"+m.ID.String()
 }
 
-func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) {
-	old, err := c.Medium(ctx, m.ID)
+func (c *Reconciler) putFoundMedium(ctx context.Context, m Medium) (Medium, error) {
+	old, err := c.media.Medium(ctx, m.ID)
 	if err == nil && old.State == MediumTrashed && m.State == MediumLive { // It has left the trash since the backup.
-		old, err = c.RestoreMedium(ctx, m.ID, m.Name, true)
+		old, err = c.tree.RestoreMedium(ctx, m.ID, m.Name, true)
 		if err != nil {
 			return Medium{}, err
 		}
@@ -222,7 +222,7 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 		if old.State == MediumLive {
 			old.Name = m.Name
 		}
-		return c.UpdateMedium(ctx, old)
+		return c.tree.UpdateMedium(ctx, old)
 	}
 	if !errors.Is(err, atoll.ErrNotExist) {
 		return Medium{}, err
@@ -231,7 +231,7 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 }
 
 // insertFound creates a live medium with a head, and a clone's pin on its parent, if cond holds.
-func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp) (Medium, error) {
+func (c *Reconciler) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp) (Medium, error) {
 	m.State, m.Rev, m.Trash = MediumLive, 0, nil
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("record medium: %w", err)
@@ -239,7 +239,7 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 	ctx, done := bound(ctx)
 	defer done()
 	w := c.mark()
-	t, err := c.create(ctx, w, m)
+	t, err := c.tree.create(ctx, w, m)
 	if err != nil {
 		return Medium{}, fmt.Errorf("record medium %q: %w", m.Name, err)
 	}
@@ -262,7 +262,7 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 // EndCompare says that the catalog and the nodes agree: media may be opened. The same
 // transaction records a Recovery, so that deletion stays paused. It returns ErrConflict if a node
 // was added after the revision searched, because that node may hold newer data.
-func (c *Catalog) EndCompare(ctx context.Context, searched int64) error {
+func (c *Reconciler) EndCompare(ctx context.Context, searched int64) error {
 	ctx, done := bound(ctx)
 	defer done()
 	err := retryRaces(func() error {

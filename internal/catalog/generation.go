@@ -12,7 +12,7 @@ const keyGeneration = statePrefix + "generation"
 // Generation tells the catalogs of one cluster apart: it is 0 for the original, and each
 // restore makes a catalog with a higher one.
 func Generation(ctx context.Context, store KV) (generation int64, err error) {
-	_, err = (&Catalog{kv: store}).readOptional(ctx, keyGeneration, &generation)
+	_, err = (&client{kv: store}).readOptional(ctx, keyGeneration, &generation)
 	if err != nil {
 		return 0, fmt.Errorf("read the catalog's generation: %w", err)
 	}
@@ -34,7 +34,7 @@ func (s *State) Reconciled() error {
 
 // awaitGeneration loads the state again until it has the stored generation. A watch that resumes in a
 // restored catalog misses all that came before its revision.
-func (c *Catalog) awaitGeneration(ctx context.Context, stored KeyValue) error {
+func (c *client) awaitGeneration(ctx context.Context, stored KeyValue) error {
 	if stored.Mod == 0 {
 		return nil
 	}

@@ -42,14 +42,14 @@ func (g Grant) SameTarget(other Grant) bool {
 
 // SetGrant gives a user a grant in place of any other for its target, and drops the user's grants for deleted media.
 // It returns ErrNotExist if the user was removed since u was read, and ErrTooLarge at a limit.
-func (c *Catalog) SetGrant(ctx context.Context, u User, g Grant) error {
+func (c *UserRecords) SetGrant(ctx context.Context, u User, g Grant) error {
 	return c.changeGrants(ctx, u, func(grants []Grant) ([]Grant, error) {
 		i := slices.IndexFunc(grants, g.SameTarget)
 		if i >= 0 { // No limit may keep an owner from lowering a grant.
 			grants[i] = g
 			return grants, nil
 		}
-		media, err := c.GrantedMedia(ctx, grants)
+		media, err := c.media.GrantedMedia(ctx, grants)
 		if err != nil {
 			return nil, err
 		}
@@ -62,7 +62,7 @@ func (c *Catalog) SetGrant(ctx context.Context, u User, g Grant) error {
 }
 
 // admitGrants checks a user's grants, to which owner has added one.
-func (c *Catalog) admitGrants(user, owner string, grants []Grant) error {
+func (c *UserRecords) admitGrants(user, owner string, grants []Grant) error {
 	count, size := 0, 0
 	for _, g := range grants {
 		size += grantOverhead + len(g.Directory) + len(g.Owner)
@@ -81,7 +81,7 @@ func (c *Catalog) admitGrants(user, owner string, grants []Grant) error {
 }
 
 // WithdrawGrants removes the grants that match from some users. One who was removed meanwhile is no error.
-func (c *Catalog) WithdrawGrants(ctx context.Context, users []User, match func(Grant) bool) error {
+func (c *UserRecords) WithdrawGrants(ctx context.Context, users []User, match func(Grant) bool) error {
 	for _, u := range users {
 		if !slices.ContainsFunc(u.Grants, match) {
 			continue
@@ -95,7 +95,7 @@ func (c *Catalog) WithdrawGrants(ctx context.Context, users []User, match func(G
 }
 
 // changeGrants replaces a user's grants. It retries until its deadline, since each lost race is another change's success.
-func (c *Catalog) changeGrants(ctx context.Context, u User, change func([]Grant) ([]Grant, error)) error {
+func (c *UserRecords) changeGrants(ctx context.Context, u User, change func([]Grant) ([]Grant, error)) error {
 	ctx, done := bound(ctx)
 	defer done()
 	for {
@@ -118,7 +118,7 @@ func (c *Catalog) changeGrants(ctx context.Context, u User, change func([]Grant)
 }
 
 // GrantedMedia returns those media that grants name by ID and that are live or in the trash.
-func (c *Catalog) GrantedMedia(ctx context.Context, grants []Grant) (map[atoll.MediumID]Medium, error) {
+func (c *MediaRecords) GrantedMedia(ctx context.Context, grants []Grant) (map[atoll.MediumID]Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	var keys []string

@@ -10,7 +10,7 @@ import (
 )
 
 // Head returns a medium's head; ErrNotExist.
-func (c *Catalog) Head(ctx context.Context, id atoll.MediumID) (Head, error) {
+func (c *HeadRecords) Head(ctx context.Context, id atoll.MediumID) (Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, headKey(id), keyGeneration)
@@ -41,28 +41,28 @@ func decodeHead(kv KeyValue) (Head, error) {
 // One may acquire what one owns: the epoch rises all the same.
 //
 // The caller then fences the unsealed segments before it trusts their length.
-func (c *Catalog) Acquire(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
+func (c *HeadRecords) Acquire(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
 	return c.acquire(ctx, id, s, false, MediumLive, MediumDetached)
 }
 
 // AcquireIdle is Acquire for whoever settles what a dead owner left: also of a
 // medium in the trash, and ErrBusy too while the session's own process owns it.
-func (c *Catalog) AcquireIdle(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
+func (c *HeadRecords) AcquireIdle(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
 	return c.acquire(ctx, id, s, true, MediumLive, MediumTrashed, MediumDetached)
 }
 
 // AcquireTrashed is Acquire for a medium in the trash, for whoever checks it.
-func (c *Catalog) AcquireTrashed(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
+func (c *HeadRecords) AcquireTrashed(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
 	return c.acquire(ctx, id, s, false, MediumTrashed)
 }
 
 // AcquireDeleting is Acquire for a medium in state MediumDeleting, for whoever
 // finishes its deletion.
-func (c *Catalog) AcquireDeleting(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
+func (c *HeadRecords) AcquireDeleting(ctx context.Context, id atoll.MediumID, s *Session) (Head, error) {
 	return c.acquire(ctx, id, s, false, MediumDeleting)
 }
 
-func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states ...MediumState) (Head, error) {
+func (c *HeadRecords) acquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states ...MediumState) (Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	h, err := retryRacesFor(func() (Head, error) {
@@ -76,7 +76,7 @@ func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, id
 
 // tryAcquire takes ownership if nothing changes between looking and taking;
 // errRaced if something did.
-func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states []MediumState) (Head, error) {
+func (c *HeadRecords) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states []MediumState) (Head, error) {
 	got, err := c.read(ctx, headKey(id), recordKey(id), keyGeneration)
 	if err != nil {
 		return Head{}, err
@@ -100,7 +100,7 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 		return Head{}, fmt.Errorf("this process is its primary: %w", atoll.ErrBusy)
 	}
 	if !owner.IsZero() && owner != s.ID() {
-		if err := c.awaitPrimaryEnd(ctx, h, m.Kind); err != nil {
+		if err := c.sessions.awaitPrimaryEnd(ctx, h, m.Kind); err != nil {
 			return Head{}, err
 		}
 	}
@@ -154,7 +154,7 @@ func busy(owner atoll.UUID, kv KeyValue) error {
 // these is being replaced, else ErrBusy.
 // ErrFenced if another epoch stands or the lease has ended, ErrConflict if the
 // head was changed under the same epoch.
-func (c *Catalog) SwapHead(ctx context.Context, h Head, into ...atoll.CopysetID) (Head, error) {
+func (c *HeadRecords) SwapHead(ctx context.Context, h Head, into ...atoll.CopysetID) (Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	w := c.mark()
@@ -204,7 +204,7 @@ func refused(h Head, kv KeyValue) error {
 
 // unmoved makes a transaction depend on that the copysets are as they are known
 // here, with no member being replaced (K1).
-func (c *Catalog) unmoved(t *Txn, into []atoll.CopysetID) error {
+func (c *HeadRecords) unmoved(t *Txn, into []atoll.CopysetID) error {
 	sets := c.State().Copysets
 	for _, id := range into {
 		set, is := sets[id]
@@ -233,18 +233,18 @@ func closed(t *Txn, res *TxnResult) bool {
 }
 
 // HeadsOf returns the heads of some media. Those that have none are left out.
-func (c *Catalog) HeadsOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Head, error) {
+func (c *HeadRecords) HeadsOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Head, error) {
 	return c.manyOf(ctx, ids, headKey, decodeHead)
 }
 
 // MediaOf returns the records of some media. Those that have none are left out.
-func (c *Catalog) MediaOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Medium, error) {
+func (c *MediaRecords) MediaOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Medium, error) {
 	return c.manyOf(ctx, ids, recordKey, decodeMedium)
 }
 
 // LookUpMedia is like MediaOf, but maps a medium without a record to nil. It leaves out only those
 // whose records cannot be decoded.
-func (c *Catalog) LookUpMedia(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]*Medium, error) {
+func (c *MediaRecords) LookUpMedia(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]*Medium, error) {
 	return c.manyOf(ctx, ids, recordKey, func(kv KeyValue) (*Medium, error) {
 		if kv.Mod == 0 {
 			return nil, nil
@@ -255,7 +255,7 @@ func (c *Catalog) LookUpMedia(ctx context.Context, ids []atoll.MediumID) (map[at
 }
 
 // Heads returns up to limit heads after the given medium, in order of the media.
-func (c *Catalog) Heads(ctx context.Context, after atoll.MediumID, limit int) ([]Head, error) {
+func (c *HeadRecords) Heads(ctx context.Context, after atoll.MediumID, limit int) ([]Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	from := ""

@@ -11,7 +11,7 @@ import (
 // answer was lost may still be on its way, and must not arrive after the deletion.
 const leftoverPause = atoll.RequestTimeout + tryTimeout
 
-func (c *Catalog) deleteKey(ctx context.Context, key string) error {
+func (c *client) deleteKey(ctx context.Context, key string) error {
 	ctx, done := bound(ctx)
 	defer done()
 	_, _, err := c.commit(ctx, "", Txn{Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})

@@ -12,7 +12,7 @@ import (
 // "elem" is a medium, "elem/" a directory, and "elem/…" implies one. What lies
 // deeper is passed over with one request for each directory.
 type children struct {
-	c    *Catalog
+	c    *client
 	base string
 	pos  string // keys up to here are done
 	buf  []KeyValue
@@ -57,7 +57,7 @@ func (s *children) skip(elem string) {
 // directory, in the order of their names as far as possible, and where to go on,
 // "" at the end. after is "" or what an earlier call returned. ErrNotExist, or
 // ErrInvalid if the path is a medium's.
-func (c *Catalog) List(ctx context.Context, path, after string, limit int) ([]Entry, string, error) {
+func (c *Tree) List(ctx context.Context, path, after string, limit int) ([]Entry, string, error) {
 	if limit <= 0 || limit > maxPage {
 		limit = maxPage
 	}
@@ -70,7 +70,7 @@ func (c *Catalog) List(ctx context.Context, path, after string, limit int) ([]En
 	return out, next, nil
 }
 
-func (c *Catalog) list(ctx context.Context, path, after string, limit int) ([]Entry, string, error) {
+func (c *Tree) list(ctx context.Context, path, after string, limit int) ([]Entry, string, error) {
 	prefix := ""
 	if path != "" {
 		if err := ValidateDirectory(path); err != nil {
@@ -85,8 +85,8 @@ func (c *Catalog) list(ctx context.Context, path, after string, limit int) ([]En
 		}
 		prefix = path + "/"
 	}
-	names := &children{c: c, base: namePrefix + prefix}
-	dirs := &children{c: c, base: dirPrefix + prefix}
+	names := &children{c: c.client, base: namePrefix + prefix}
+	dirs := &children{c: c.client, base: dirPrefix + prefix}
 	names.skip(after)
 	dirs.skip(after)
 	var out []Entry
@@ -144,8 +144,8 @@ func nextChild(ctx context.Context, names, dirs *children) (string, KeyValue, bo
 
 // fillMedia reads the records of the media in a list, and leaves out those that
 // are gone by now.
-func (c *Catalog) fillMedia(ctx context.Context, list []Entry, keys []KeyValue) ([]Entry, error) {
-	media, err := c.records(ctx, keys)
+func (c *Tree) fillMedia(ctx context.Context, list []Entry, keys []KeyValue) ([]Entry, error) {
+	media, err := c.media.records(ctx, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func (c *Catalog) fillMedia(ctx context.Context, list []Entry, keys []KeyValue) 
 
 // DirectoryByNumber finds a directory by its number, 0 being the root of the
 // tree. It reads all directories. ErrNotExist; implied ones are not found.
-func (c *Catalog) DirectoryByNumber(ctx context.Context, number uint64) (Entry, error) {
+func (c *Tree) DirectoryByNumber(ctx context.Context, number uint64) (Entry, error) {
 	if number == 0 {
 		return Entry{Dir: impliedDir("")}, nil
 	}

@@ -81,7 +81,7 @@ func (st *State) CheckLockLength(length time.Duration) error {
 }
 
 // RefuseLocked returns ErrLocked if a version's lock keeps a medium from being deleted.
-func (c *Catalog) RefuseLocked(m Medium) error {
+func (c *Tree) RefuseLocked(m Medium) error {
 	if now := c.clock.Read(); m.Lock.Holds(now) {
 		return m.Lock.Refusal(fmt.Sprintf("a version of %q", m.Name), now)
 	}
@@ -89,7 +89,7 @@ func (c *Catalog) RefuseLocked(m Medium) error {
 }
 
 // checkLocks is K10. Its caller replaces the record old with m in a transaction on old's revision.
-func (c *Catalog) checkLocks(ctx context.Context, old, m Medium) error {
+func (c *Tree) checkLocks(ctx context.Context, old, m Medium) error {
 	deleted := m.State != old.State && m.State == MediumDetached
 	if deleted || !m.Lock.Covers(old.Lock, c.clock.Read()) {
 		return c.RefuseLocked(old)
@@ -114,7 +114,7 @@ func (p Policy) spares() int {
 }
 
 // lockedDependent finds a medium that holds locks and reads m's segments: m itself, or a clone of any depth.
-func (c *Catalog) lockedDependent(ctx context.Context, m Medium) (holder Medium, found bool, err error) {
+func (c *Tree) lockedDependent(ctx context.Context, m Medium) (holder Medium, found bool, err error) {
 	if m.HoldsLocks(c.clock.Read()) {
 		return m, true, nil
 	}
@@ -132,9 +132,9 @@ func (c *Catalog) lockedDependent(ctx context.Context, m Medium) (holder Medium,
 }
 
 // LockedMedia returns the media that hold locks, also those in the trash. It reads the records of all media.
-func (c *Catalog) LockedMedia(ctx context.Context) (locked []Medium, err error) {
+func (c *Tree) LockedMedia(ctx context.Context) (locked []Medium, err error) {
 	now := c.clock.Read()
-	err = c.EachRecord(ctx, func(m Medium) error {
+	err = c.media.EachRecord(ctx, func(m Medium) error {
 		if m.HoldsLocks(now) {
 			locked = append(locked, m)
 		}
@@ -148,7 +148,7 @@ func (c *Catalog) LockedMedia(ctx context.Context) (locked []Medium, err error) 
 
 // UnlockLost is the only exception to K10: it takes the lock from the record of a medium that has DefectLost, so
 // that the medium can be deleted. It reports whether it has done so.
-func (c *Catalog) UnlockLost(ctx context.Context, id atoll.MediumID) (unlocked bool, err error) {
+func (c *Tree) UnlockLost(ctx context.Context, id atoll.MediumID) (unlocked bool, err error) {
 	if _, lost := c.State().Defects[DefectKey{Medium: id, Code: DefectLost}]; !lost {
 		return false, nil
 	}

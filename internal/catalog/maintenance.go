@@ -33,7 +33,7 @@ func (m Maintenance) Over(host string, now time.Time) bool {
 
 // ChangeMaintenance calls change with the current record, perhaps several times, and stores the result
 // unless change fails.
-func (c *Catalog) ChangeMaintenance(ctx context.Context, change func(Maintenance) error) error {
+func (c *NodeRecords) ChangeMaintenance(ctx context.Context, change func(Maintenance) error) error {
 	_, err := c.changeRecord(ctx, keyMaintenance, nil, func(m *Maintenance, _ bool) (bool, error) {
 		old := *m
 		*m = Maintenance{}

@@ -13,7 +13,7 @@ import (
 // transaction. ID, State, Created, Replicas and Owner are filled in where they
 // are empty. ErrExist if the name is taken; ErrInvalid for a bad name, kind,
 // size or policy, and for a clone, which CreateClone makes; ErrKeyChanged.
-func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
+func (c *Tree) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 	m = c.fresh(m)
 	err := checkMedium(m)
 	if err == nil && (m.Parent != nil || m.Ancestors != nil) {
@@ -46,7 +46,7 @@ func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 }
 
 // fresh fills in what a new medium's record lacks.
-func (c *Catalog) fresh(m Medium) Medium {
+func (c *Tree) fresh(m Medium) Medium {
 	m.State, m.Rev, m.Lock = MediumLive, 0, Lock{}
 	if m.ID == 0 {
 		m.ID = c.NextMediumID()
@@ -63,7 +63,7 @@ func (c *Catalog) fresh(m Medium) Medium {
 // create is the transaction that makes a medium. Directories that are missing
 // above it are made before. When the transaction is not done, the medium's id was
 // taken, or something changed that its name needs.
-func (c *Catalog) create(ctx context.Context, w string, m Medium) (Txn, error) {
+func (c *Tree) create(ctx context.Context, w string, m Medium) (Txn, error) {
 	if err := cmp.Or(c.admitProps(nil, m), c.admitEntry(m.Owner)); err != nil {
 		return Txn{}, err
 	}
@@ -80,7 +80,7 @@ func (c *Catalog) create(ctx context.Context, w string, m Medium) (Txn, error) {
 
 // wantCopies lists the writes that tell the controller of a number of copies,
 // a code or a disk class that no medium wanted so far.
-func (c *Catalog) wantCopies(w string, m Medium) []Op {
+func (c *Tree) wantCopies(w string, m Medium) []Op {
 	var ops []Op
 	if !c.State().Copies[m.Policy.Replicas] {
 		ops = append(ops, Op{Key: copiesKey(m.Policy.Replicas), Value: encode(w, nil)})
@@ -128,7 +128,7 @@ func checkMedium(m Medium) error {
 }
 
 // Medium returns a medium's record; ErrNotExist.
-func (c *Catalog) Medium(ctx context.Context, id atoll.MediumID) (Medium, error) {
+func (c *MediaRecords) Medium(ctx context.Context, id atoll.MediumID) (Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	m, _, err := c.medium(ctx, id)
@@ -138,7 +138,7 @@ func (c *Catalog) Medium(ctx context.Context, id atoll.MediumID) (Medium, error)
 	return m, nil
 }
 
-func (c *Catalog) medium(ctx context.Context, id atoll.MediumID) (Medium, KeyValue, error) {
+func (c *MediaRecords) medium(ctx context.Context, id atoll.MediumID) (Medium, KeyValue, error) {
 	got, err := c.read(ctx, recordKey(id))
 	if err != nil {
 		return Medium{}, KeyValue{}, err
@@ -158,7 +158,7 @@ func decodeMedium(kv KeyValue) (Medium, error) {
 }
 
 // MediumByName returns the record of the medium of this name; ErrNotExist.
-func (c *Catalog) MediumByName(ctx context.Context, name string) (Medium, error) {
+func (c *MediaRecords) MediumByName(ctx context.Context, name string) (Medium, error) {
 	if err := ValidateName(name); err != nil {
 		return Medium{}, err
 	}
@@ -191,7 +191,7 @@ const maxPage = 1000 // media of one call of Media
 
 // Media returns up to limit media with names after the given one, in the order
 // of names. Fewer than limit (0 or beyond 1000: 1000) means there are no more.
-func (c *Catalog) Media(ctx context.Context, after string, limit int) ([]Medium, error) {
+func (c *MediaRecords) Media(ctx context.Context, after string, limit int) ([]Medium, error) {
 	if limit <= 0 || limit > maxPage {
 		limit = maxPage
 	}
@@ -219,7 +219,7 @@ func (c *Catalog) Media(ctx context.Context, after string, limit int) ([]Medium,
 
 // records reads the media that some name keys point at, without those that have
 // another name by now.
-func (c *Catalog) records(ctx context.Context, names []KeyValue) ([]Medium, error) {
+func (c *MediaRecords) records(ctx context.Context, names []KeyValue) ([]Medium, error) {
 	var out []Medium
 	for part := range slices.Chunk(names, maxTxnOps) {
 		keys := make([]string, len(part))
@@ -252,7 +252,7 @@ func (c *Catalog) records(ctx context.Context, names []KeyValue) ([]Medium, erro
 
 // Deleting returns up to limit media in state MediumDetached or MediumDeleting,
 // in the order of their ids after the given one.
-func (c *Catalog) Deleting(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
+func (c *MediaRecords) Deleting(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	out, err := c.indexed(ctx, deletePrefix, after, limit, func(m Medium) bool { return m.State != MediumLive })
@@ -265,7 +265,7 @@ func (c *Catalog) Deleting(ctx context.Context, after atoll.MediumID, limit int)
 // indexed returns up to limit (0: all) of the media whose ids are keys under prefix,
 // after the given one. It skips those that are gone or fail keep by the time their
 // record is read, and goes on, so that fewer than limit means there are no more.
-func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.MediumID, limit int, keep func(Medium) bool) ([]Medium, error) {
+func (c *MediaRecords) indexed(ctx context.Context, prefix string, after atoll.MediumID, limit int, keep func(Medium) bool) ([]Medium, error) {
 	var out []Medium
 	for from := prefix + after.String(); ; {
 		want := max(0, limit-len(out))
@@ -305,14 +305,14 @@ func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.Medium
 // nothing of them. That removes its pin, as deleting does. ErrConflict if the record was changed
 // since, ErrExist if the new name is taken, ErrBusy while a medium that is to be
 // deleted is pinned, ErrLocked (K10), ErrInvalid for a changed kind or a bad value.
-func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
+func (c *Tree) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 	return c.updateMedium(ctx, m, nil)
 }
 
 // UpdateAsPrimary is UpdateMedium for the primary that acquired ours. It fails with ErrFenced once another has
 // acquired the medium, because that one may have read the record already. A concurrent change of the head is ErrConflict.
-func (c *Catalog) UpdateAsPrimary(ctx context.Context, m Medium, ours Head) (Medium, error) {
-	h, err := c.Head(ctx, m.ID)
+func (c *Tree) UpdateAsPrimary(ctx context.Context, m Medium, ours Head) (Medium, error) {
+	h, err := c.heads.Head(ctx, m.ID)
 	if err == nil {
 		err = h.Continues(ours)
 	}
@@ -323,7 +323,7 @@ func (c *Catalog) UpdateAsPrimary(ctx context.Context, m Medium, ours Head) (Med
 }
 
 // updateMedium also requires that the head is unchanged, if one is given.
-func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Medium, error) {
+func (c *Tree) updateMedium(ctx context.Context, m Medium, head *Head) (Medium, error) {
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("update medium: %w", err)
 	}
@@ -332,7 +332,7 @@ func (c *Catalog) updateMedium(ctx context.Context, m Medium, head *Head) (Mediu
 		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
 	}
 	defer done()
-	old, kv, err := c.medium(ctx, m.ID)
+	old, kv, err := c.media.medium(ctx, m.ID)
 	if err == nil && old.Rev != m.Rev {
 		err = atoll.ErrConflict
 	}
@@ -420,7 +420,7 @@ func checkChange(old, m Medium) error {
 // a clone's pin of its parent, which an older release keeps until then.
 // Its segments are gone from every node by then. One that is not there is no
 // error; ErrInvalid unless the medium is in state MediumDeleting.
-func (c *Catalog) RemoveMedium(ctx context.Context, id atoll.MediumID) error {
+func (c *Tree) RemoveMedium(ctx context.Context, id atoll.MediumID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	err := retryRaces(func() error {

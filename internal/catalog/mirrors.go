@@ -154,7 +154,7 @@ func ValidateMirrorName(name string) error {
 }
 
 // AddMirror records a mirror. It returns ErrExist if its name is taken.
-func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
+func (c *RemoteRecords) AddMirror(ctx context.Context, m Mirror) error {
 	if err := ValidateMirrorName(m.Name); err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
 }
 
 // Mirror reads a mirror's record, which State may not show yet. It may fail with ErrNotExist.
-func (c *Catalog) Mirror(ctx context.Context, name string) (m Mirror, err error) {
+func (c *RemoteRecords) Mirror(ctx context.Context, name string) (m Mirror, err error) {
 	if err := ValidateMirrorName(name); err != nil {
 		return m, err
 	}
@@ -181,7 +181,7 @@ func (c *Catalog) Mirror(ctx context.Context, name string) (m Mirror, err error)
 
 // UpdateMirror changes the mirror that has the name and ID of m, unless change fails or changes nothing, and
 // returns it. change may run more than once. It may fail with ErrNotExist.
-func (c *Catalog) UpdateMirror(ctx context.Context, m Mirror, change func(*Mirror) error) (Mirror, error) {
+func (c *RemoteRecords) UpdateMirror(ctx context.Context, m Mirror, change func(*Mirror) error) (Mirror, error) {
 	return c.changeRecord(ctx, mirrorPrefix+m.Name, nil, func(now *Mirror, found bool) (bool, error) {
 		if !found || now.ID != m.ID {
 			return false, fmt.Errorf("mirror %q: %w", m.Name, atoll.ErrNotExist)
@@ -196,6 +196,6 @@ func (c *Catalog) UpdateMirror(ctx context.Context, m Mirror, change func(*Mirro
 }
 
 // RemoveMirror deletes a mirror's record. A missing record is not an error.
-func (c *Catalog) RemoveMirror(ctx context.Context, name string) error {
+func (c *RemoteRecords) RemoveMirror(ctx context.Context, name string) error {
 	return c.removeRecord(ctx, mirrorPrefix+name)
 }

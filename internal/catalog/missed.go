@@ -12,7 +12,7 @@ var ErrMissed = fmt.Errorf("the metadata was reconciled without this node: %w", 
 // EnterLateNode precedes the registration of a node that the catalog has forgotten, and that holds data of known media.
 // A reconciliation that is under way then waits for the node. If it has ended, the node is recorded as down and Missed,
 // so that the next one knows of it, and EnterLateNode returns ErrMissed. Only an operator's restore lifts that.
-func (c *Catalog) EnterLateNode(ctx context.Context, n Node) error {
+func (c *NodeRecords) EnterLateNode(ctx context.Context, n Node) error {
 	ctx, done := bound(ctx)
 	defer done()
 	n.State, n.Created = NodeActive, now()
@@ -24,7 +24,7 @@ func (c *Catalog) EnterLateNode(ctx context.Context, n Node) error {
 }
 
 // tryEnterLateNode returns errRaced if the catalog has changed meanwhile.
-func (c *Catalog) tryEnterLateNode(ctx context.Context, n Node) (missed bool, err error) {
+func (c *NodeRecords) tryEnterLateNode(ctx context.Context, n Node) (missed bool, err error) {
 	got, err := c.read(ctx, nodeKey(n.ID), keyRestored, keyLastNode)
 	var restored *Restored
 	var last uint32

@@ -16,7 +16,7 @@ import (
 // StartMove has m.New begin to take the place of m.Old in a copyset, which takes
 // no new segments from then on. Its members can be given to another copyset.
 // ErrInvalid if that cannot be, ErrNotExist for an unknown node, ErrConflict.
-func (c *Catalog) StartMove(ctx context.Context, set Copyset, m Move) (Copyset, error) {
+func (c *CopysetRecords) StartMove(ctx context.Context, set Copyset, m Move) (Copyset, error) {
 	if m.Since.IsZero() {
 		m.Since = now()
 	}
@@ -32,7 +32,7 @@ func (c *Catalog) StartMove(ctx context.Context, set Copyset, m Move) (Copyset, 
 
 // SettleMove notes that no head lists an unsealed segment of the set, so that
 // the move of id may be finished. ErrNotExist if there is none, ErrConflict.
-func (c *Catalog) SettleMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
+func (c *CopysetRecords) SettleMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
 	next := set.clone()
 	i := next.moveOf(id)
 	if i < 0 {
@@ -54,7 +54,7 @@ func (c *Catalog) SettleMove(ctx context.Context, set Copyset, id atoll.NodeID) 
 // Without other moves the set takes new segments again, unless another set has
 // the same members by now. ErrInvalid if the move is not settled, ErrNotExist if
 // there is none, ErrConflict.
-func (c *Catalog) FinishMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
+func (c *CopysetRecords) FinishMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
 	next, err := set.finished(id)
 	if err == nil {
 		next, err = c.swapCopyset(ctx, set, next)
@@ -67,7 +67,7 @@ func (c *Catalog) FinishMove(ctx context.Context, set Copyset, id atoll.NodeID) 
 
 // CancelMove gives up the move of id. What it copied is left to it.
 // ErrNotExist if there is none, ErrConflict.
-func (c *Catalog) CancelMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
+func (c *CopysetRecords) CancelMove(ctx context.Context, set Copyset, id atoll.NodeID) (Copyset, error) {
 	next := set.clone()
 	i := next.moveOf(id)
 	if i < 0 {
@@ -144,7 +144,7 @@ func (s Copyset) finished(id atoll.NodeID) (Copyset, error) {
 // lists the sets that take new segments when all their members are well, each
 // list of members once. A set in a move is not listed; afterwards it is, if its
 // place is free, and else it stays retired.
-func (c *Catalog) swapCopyset(ctx context.Context, set, next Copyset, conds ...Cmp) (Copyset, error) {
+func (c *CopysetRecords) swapCopyset(ctx context.Context, set, next Copyset, conds ...Cmp) (Copyset, error) {
 	if set.Rev == 0 {
 		return Copyset{}, fmt.Errorf("change a copyset that was never read: %w", atoll.ErrInvalid)
 	}
@@ -190,7 +190,7 @@ func (c *Catalog) swapCopyset(ctx context.Context, set, next Copyset, conds ...C
 // listed looks up the members of a set in the index: of set if next is in a
 // move, to take it out, else of next, to enter it. It reports whether the index
 // names this set.
-func (c *Catalog) listed(ctx context.Context, set, next Copyset) (bool, KeyValue, error) {
+func (c *CopysetRecords) listed(ctx context.Context, set, next Copyset) (bool, KeyValue, error) {
 	key := membersKey(next.Nodes)
 	if len(next.Moves) > 0 {
 		key = membersKey(set.Nodes)
@@ -207,7 +207,7 @@ func (c *Catalog) listed(ctx context.Context, set, next Copyset) (bool, KeyValue
 // SetNodeDown notes since when a node is down; the zero time that it is not. It
 // returns without an error when the record has changed since n was read: whoever
 // looks next decides anew.
-func (c *Catalog) SetNodeDown(ctx context.Context, n Node, since time.Time) error {
+func (c *NodeRecords) SetNodeDown(ctx context.Context, n Node, since time.Time) error {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, nodeKey(n.ID))

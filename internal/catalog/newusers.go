@@ -26,7 +26,7 @@ var ErrNameOwns = fmt.Errorf("a new user would get it: %w", atoll.ErrInvalid)
 
 // CreateUser records a user. ErrExist, ErrNameOwns, ErrInvalid for a bad name; root, of which
 // there is no record at first, may be created once, too.
-func (c *Catalog) CreateUser(ctx context.Context, u User) (User, error) {
+func (c *UserRecords) CreateUser(ctx context.Context, u User) (User, error) {
 	return c.createUser(ctx, u, func(u *User, former *formerUser) error {
 		if former != nil {
 			u.Salt = c.mark()
@@ -36,7 +36,7 @@ func (c *Catalog) CreateUser(ctx context.Context, u User) (User, error) {
 }
 
 // AdoptUser is CreateUser for a user who is meant to get all that belongs to the name.
-func (c *Catalog) AdoptUser(ctx context.Context, u User) (User, error) {
+func (c *UserRecords) AdoptUser(ctx context.Context, u User) (User, error) {
 	return c.createUser(ctx, u, func(u *User, former *formerUser) error {
 		if former != nil {
 			u.Salt = former.Salt
@@ -47,7 +47,7 @@ func (c *Catalog) AdoptUser(ctx context.Context, u User) (User, error) {
 
 // ImportUser is CreateUser for a user who comes from a store or with a mirror, perhaps after its media and directories.
 // One from a store has its Created and Salt, and is recognized if it was removed here.
-func (c *Catalog) ImportUser(ctx context.Context, u User) (User, error) {
+func (c *UserRecords) ImportUser(ctx context.Context, u User) (User, error) {
 	return c.createUser(ctx, u, func(u *User, former *formerUser) error {
 		if former != nil && former.Created.Equal(u.Created) {
 			return nil
@@ -66,7 +66,7 @@ func (c *Catalog) ImportUser(ctx context.Context, u User) (User, error) {
 }
 
 // createUser records u if admit agrees, which gets the last user of that name, or nil.
-func (c *Catalog) createUser(ctx context.Context, u User, admit func(*User, *formerUser) error) (User, error) {
+func (c *UserRecords) createUser(ctx context.Context, u User, admit func(*User, *formerUser) error) (User, error) {
 	if err := CheckUserName(u.Name); err != nil {
 		return User{}, err
 	}
@@ -83,7 +83,7 @@ func (c *Catalog) createUser(ctx context.Context, u User, admit func(*User, *for
 	return c.putUser(ctx, u)
 }
 
-func (c *Catalog) admitUser(ctx context.Context, u *User, admit func(*User, *formerUser) error) error {
+func (c *UserRecords) admitUser(ctx context.Context, u *User, admit func(*User, *formerUser) error) error {
 	if err := c.admit(Root); err != nil {
 		return err
 	}
@@ -106,14 +106,14 @@ func (c *Catalog) admitUser(ctx context.Context, u *User, admit func(*User, *for
 }
 
 // CheckNewOwner returns ErrNameOwns if anything belongs to the name of a new user, except the directory that is made for it.
-func (c *Catalog) CheckNewOwner(ctx context.Context, u User) error {
+func (c *UserRecords) CheckNewOwner(ctx context.Context, u User) error {
 	return c.refuseOwner(ctx, u.Name, func(e Entry) bool { return e.Dir != nil && strings.HasPrefix(u.Directory+"/", e.Path+"/") })
 }
 
 // refuseOwner returns ErrNameOwns for the first medium, also one in the trash, or directory that belongs to a name and
 // is not meant for its new user. It reads all their records.
-func (c *Catalog) refuseOwner(ctx context.Context, name string, meant func(Entry) bool) error {
-	err := c.EachRecord(ctx, func(m Medium) error {
+func (c *UserRecords) refuseOwner(ctx context.Context, name string, meant func(Entry) bool) error {
+	err := c.media.EachRecord(ctx, func(m Medium) error {
 		switch {
 		case m.Owner != name || meant(Entry{Path: m.Name, Medium: &m}):
 		case m.State == MediumLive:
@@ -126,7 +126,7 @@ func (c *Catalog) refuseOwner(ctx context.Context, name string, meant func(Entry
 	if err != nil {
 		return err
 	}
-	directories, err := c.Directories(ctx)
+	directories, err := c.media.Directories(ctx)
 	for _, d := range directories {
 		if d.Owner == name && !meant(Entry{Path: d.Path, Dir: &d}) {
 			return fmt.Errorf("directory %q belongs to that name, and %w", d.Path, ErrNameOwns)
@@ -136,7 +136,7 @@ func (c *Catalog) refuseOwner(ctx context.Context, name string, meant func(Entry
 }
 
 // OwnsAnything reports whether a directory or a medium, also one in the trash, has a name as its owner.
-func (c *Catalog) OwnsAnything(ctx context.Context, name string) (bool, error) {
+func (c *UserRecords) OwnsAnything(ctx context.Context, name string) (bool, error) {
 	err := c.CheckNewOwner(ctx, User{Name: name})
 	if errors.Is(err, ErrNameOwns) {
 		return true, nil
@@ -145,7 +145,7 @@ func (c *Catalog) OwnsAnything(ctx context.Context, name string) (bool, error) {
 }
 
 // noteFormerUser records that a user who is about to be removed has had its name.
-func (c *Catalog) noteFormerUser(ctx context.Context, name string) error {
+func (c *UserRecords) noteFormerUser(ctx context.Context, name string) error {
 	ctx, done := bound(ctx)
 	defer done()
 	var u User

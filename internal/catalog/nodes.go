@@ -18,7 +18,7 @@ import (
 // is an old copy) or the node was removed, and both ErrIdentity and ErrBusy
 // while another live process serves it: after a crash, its lease has to end
 // first.
-func (c *Catalog) RegisterNode(ctx context.Context, s *Session, n Node) (Node, error) {
+func (c *NodeRecords) RegisterNode(ctx context.Context, s *Session, n Node) (Node, error) {
 	if n.Disk.IsZero() || n.Incarnation.IsZero() {
 		return Node{}, fmt.Errorf("register node without disk or incarnation: %w", atoll.ErrInvalid)
 	}
@@ -38,7 +38,7 @@ func (c *Catalog) RegisterNode(ctx context.Context, s *Session, n Node) (Node, e
 }
 
 // newNode gives a disk its number; errRaced if another was faster.
-func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, error) {
+func (c *NodeRecords) newNode(ctx context.Context, s *Session, n Node) (Node, error) {
 	var last uint32
 	rev, err := c.readOptional(ctx, keyLastNode, &last)
 	if err != nil {
@@ -72,7 +72,7 @@ func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, error)
 
 // oldNode registers a disk that has a number; errRaced if the record changed
 // meanwhile.
-func (c *Catalog) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue) (Node, error) {
+func (c *NodeRecords) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue) (Node, error) {
 	var id atoll.NodeID
 	if err := decode(disk, &id); err != nil {
 		return Node{}, err
@@ -100,7 +100,7 @@ func (c *Catalog) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue
 }
 
 // mayServe checks a disk against its record.
-func (c *Catalog) mayServe(s *Session, n, have Node, serve KeyValue) error {
+func (c *NodeRecords) mayServe(s *Session, n, have Node, serve KeyValue) error {
 	if have.Incarnation != n.Incarnation {
 		return fmt.Errorf("node %v has incarnation %v, the disk has %v: %w",
 			have.ID, have.Incarnation, n.Incarnation, atoll.ErrIdentity)
@@ -137,7 +137,7 @@ func (s *Session) serve(w string, n Node) []Op {
 }
 
 // register does a transaction whose second Read is the session's record, and notes that the session serves the node.
-func (c *Catalog) register(ctx context.Context, s *Session, n Node, w string, t Txn) (Node, error) {
+func (c *NodeRecords) register(ctx context.Context, s *Session, n Node, w string, t Txn) (Node, error) {
 	res, err := c.apply(ctx, w, t)
 	if err == errRaced && res.Got[1].Mod == 0 {
 		err = s.gone()
@@ -158,7 +158,7 @@ func (c *Catalog) register(ctx context.Context, s *Session, n Node, w string, t 
 // lives. Reports that differ little from the last one are written every few
 // seconds only, for every process of the cluster hears of each, and those of an idle
 // node rarely. ErrFenced when the session has ended or does not serve the node.
-func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r NodeReport) error {
+func (c *NodeRecords) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r NodeReport) error {
 	if r.At.IsZero() {
 		r.At = now()
 	}
@@ -197,7 +197,7 @@ func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r
 // WithdrawNode says that the session's process no longer serves a node: it
 // counts as down at once. Registering it again brings it back. After an error it
 // may be called again.
-func (c *Catalog) WithdrawNode(ctx context.Context, s *Session, id atoll.NodeID) error {
+func (c *NodeRecords) WithdrawNode(ctx context.Context, s *Session, id atoll.NodeID) error {
 	s.mu.Lock()
 	rev, serves := s.mu.serves[id]
 	s.mu.Unlock()
@@ -257,7 +257,7 @@ func layoutOf(r NodeReport) (sum uint64) {
 
 // SetNodeState says what is wanted of a node. ErrNotExist; ErrInvalid for an
 // unknown state and for any change of a removed node.
-func (c *Catalog) SetNodeState(ctx context.Context, id atoll.NodeID, state NodeState) error {
+func (c *NodeRecords) SetNodeState(ctx context.Context, id atoll.NodeID, state NodeState) error {
 	return c.setNode(ctx, id, state, 0, false)
 }
 
@@ -266,7 +266,7 @@ func (c *Catalog) SetNodeState(ctx context.Context, id atoll.NodeID, state NodeS
 // under way keeps its heir unless another is named, and stays one that ends in removal.
 // An heir on standby becomes active in the same transaction. The number of active nodes thus never rises, which in
 // a small cluster would lead to larger copysets that need both nodes.
-func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
+func (c *NodeRecords) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
 	st := c.State()
 	n := st.Nodes[id]
 	if heir == 0 && st.Nodes[n.Heir].State == NodeActive {
@@ -281,7 +281,7 @@ func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove b
 }
 
 // exchangeNodes drains a node and activates its heir. It returns errRaced if a record has changed meanwhile.
-func (c *Catalog) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
+func (c *NodeRecords) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
 	got, err := c.read(ctx, nodeKey(id), nodeKey(heir))
 	if err != nil {
 		return err
@@ -324,7 +324,7 @@ func (st *State) Standby(id atoll.NodeID) bool {
 }
 
 // RemoveDrained removes a node that is in no copyset, unless its drain was canceled meanwhile.
-func (c *Catalog) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
+func (c *NodeRecords) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
 	_, err := c.changeRecord(ctx, nodeKey(id), nil, func(n *Node, _ bool) (bool, error) {
 		if n.State != NodeDraining || !n.Remove {
 			return false, nil
@@ -335,7 +335,7 @@ func (c *Catalog) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
 	return wrapf(err, "remove the drained node %v", id)
 }
 
-func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID, remove bool) error {
+func (c *NodeRecords) setNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID, remove bool) error {
 	if !slices.Contains([]NodeState{NodeActive, NodeDraining, NodeRemoved}, state) {
 		return fmt.Errorf("set state of node %v to %q: %w", id, state, atoll.ErrInvalid)
 	}

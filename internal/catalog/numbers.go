@@ -27,7 +27,7 @@ type numberPool struct {
 
 // number allocates a small number that no entry of the tree had before. One caller at a time refills the
 // pool; the others wait for it instead of racing for the counter.
-func (c *Catalog) number(ctx context.Context) (uint64, error) {
+func (c *Tree) number(ctx context.Context) (uint64, error) {
 	p := &c.numbers
 	select {
 	case p.lock <- struct{}{}:
@@ -52,7 +52,7 @@ func (c *Catalog) number(ctx context.Context) (uint64, error) {
 
 // reserveNumbers advances the shared counter by n and returns the first number of
 // the block. It retries until ctx ends: each lost race is another process's success.
-func (c *Catalog) reserveNumbers(ctx context.Context, n uint64) (uint64, error) {
+func (c *Tree) reserveNumbers(ctx context.Context, n uint64) (uint64, error) {
 	got, err := c.read(ctx, keyLastEntry)
 	if err != nil {
 		return 0, err

@@ -28,7 +28,7 @@ func clonePinKey(p Parent, clone atoll.MediumID) string {
 // that under which the caller owns the parent: ErrFenced if another one stands.
 // The caller knows that the version is there and sees to it that it stays until
 // CreateClone returns. Else as CreateMedium.
-func (c *Catalog) CreateClone(ctx context.Context, m Medium, parent atoll.MediumID, version uint64, epoch atoll.Epoch) (Medium, error) {
+func (c *Tree) CreateClone(ctx context.Context, m Medium, parent atoll.MediumID, version uint64, epoch atoll.Epoch) (Medium, error) {
 	m = c.fresh(m)
 	m.Parent = &Parent{Medium: parent, Version: version}
 	if err := checkMedium(m); err != nil {
@@ -48,7 +48,7 @@ func (c *Catalog) CreateClone(ctx context.Context, m Medium, parent atoll.Medium
 
 // tryClone makes the clone if nothing changes between looking and making; errRaced
 // if something did.
-func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Medium, error) {
+func (c *Tree) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Medium, error) {
 	from := *m.Parent
 	got, err := c.read(ctx, recordKey(from.Medium), headKey(from.Medium))
 	if err != nil {
@@ -94,13 +94,13 @@ func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Me
 // removed for as long as the session lives, or until Unpin. ErrNotExist when the
 // medium is not live. Whether the version is there is to be looked at after
 // that, not before.
-func (c *Catalog) PinVersion(ctx context.Context, s *Session, id atoll.MediumID, version uint64) (Pin, error) {
+func (c *Tree) PinVersion(ctx context.Context, s *Session, id atoll.MediumID, version uint64) (Pin, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	p := Pin{Medium: id, Version: version, Process: s.ID()}
 	p.key = versionPinsKey(id, version) + "p" + s.ID().String() + "-" + c.mark()
 	pin, err := retryRacesFor(func() (Pin, error) {
-		m, kv, err := c.medium(ctx, id)
+		m, kv, err := c.media.medium(ctx, id)
 		if err == nil && m.State != MediumLive {
 			err = fmt.Errorf("it is in state %q: %w", m.State, atoll.ErrNotExist)
 		}
@@ -129,7 +129,7 @@ func definiteLease(err error) bool { return errors.Is(err, atoll.ErrNotExist) }
 
 // Unpin removes what PinVersion made. One that has ended is no error.
 // After an error the session, which made the pin, keeps trying.
-func (c *Catalog) Unpin(ctx context.Context, s *Session, p Pin) error {
+func (c *Tree) Unpin(ctx context.Context, s *Session, p Pin) error {
 	if p.key == "" {
 		return fmt.Errorf("remove a pin of medium %v that PinVersion did not make: %w", p.Medium, atoll.ErrInvalid)
 	}
@@ -141,7 +141,7 @@ func (c *Catalog) Unpin(ctx context.Context, s *Session, p Pin) error {
 }
 
 // Pins returns who holds versions of a medium, in the order of versions.
-func (c *Catalog) Pins(ctx context.Context, id atoll.MediumID) ([]Pin, error) {
+func (c *Tree) Pins(ctx context.Context, id atoll.MediumID) ([]Pin, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, pinsKey(id), "", 0)
@@ -193,7 +193,7 @@ func parsePin(key string) (Pin, error) {
 
 // unpinned is ErrBusy while something pins a medium. Since only live media get
 // pins, one that is detached and has none never has one again.
-func (c *Catalog) unpinned(ctx context.Context, id atoll.MediumID) error {
+func (c *Tree) unpinned(ctx context.Context, id atoll.MediumID) error {
 	kvs, _, err := c.scan(ctx, pinsKey(id), "", 1)
 	if err == nil && len(kvs) > 0 {
 		err = fmt.Errorf("it is pinned by %s: %w", kvs[0].Key[len(pinsKey(id)):], atoll.ErrBusy)

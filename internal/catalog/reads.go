@@ -9,7 +9,7 @@ import (
 )
 
 // readRecord decodes a record, or returns ErrNotExist.
-func (c *Catalog) readRecord(ctx context.Context, key string, into any) error {
+func (c *client) readRecord(ctx context.Context, key string, into any) error {
 	rev, err := c.readOptional(ctx, key, into)
 	if err == nil && rev == 0 {
 		return atoll.ErrNotExist
@@ -18,7 +18,7 @@ func (c *Catalog) readRecord(ctx context.Context, key string, into any) error {
 }
 
 // readOptional decodes a record if it exists, and returns its revision or 0.
-func (c *Catalog) readOptional(ctx context.Context, key string, into any) (rev int64, err error) {
+func (c *client) readOptional(ctx context.Context, key string, into any) (rev int64, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, key)
@@ -29,7 +29,7 @@ func (c *Catalog) readOptional(ctx context.Context, key string, into any) (rev i
 }
 
 // readAll decodes the records of a range, as they were at one revision.
-func (c *Catalog) readAll[T any](ctx context.Context, s Scan, decode func(KeyValue) (T, error)) ([]T, error) {
+func (c *client) readAll[T any](ctx context.Context, s Scan, decode func(KeyValue) (T, error)) ([]T, error) {
 	kvs, _, err := c.scan(ctx, s.Prefix, s.After, s.Limit)
 	records := make([]T, len(kvs))
 	for i := 0; i < len(kvs) && err == nil; i++ {
@@ -42,7 +42,7 @@ func (c *Catalog) readAll[T any](ctx context.Context, s Scan, decode func(KeyVal
 }
 
 // each calls fn for every record under a prefix that exists throughout the call. It holds one page at a time.
-func (c *Catalog) each[T any](ctx context.Context, prefix string, decode func(KeyValue) (T, error), fn func(T) error) error {
+func (c *client) each[T any](ctx context.Context, prefix string, decode func(KeyValue) (T, error), fn func(T) error) error {
 	_, err := c.walk(ctx, Scan{Prefix: prefix}, false, func(page []KeyValue) error {
 		for _, kv := range page {
 			record, err := decode(kv)
@@ -59,7 +59,7 @@ func (c *Catalog) each[T any](ctx context.Context, prefix string, decode func(Ke
 }
 
 // manyOf reads one key of each of some media.
-func (c *Catalog) manyOf[T any](ctx context.Context, ids []atoll.MediumID, key func(atoll.MediumID) string, read func(KeyValue) (T, error)) (map[atoll.MediumID]T, error) {
+func (c *client) manyOf[T any](ctx context.Context, ids []atoll.MediumID, key func(atoll.MediumID) string, read func(KeyValue) (T, error)) (map[atoll.MediumID]T, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	out := make(map[atoll.MediumID]T, len(ids))

@@ -62,7 +62,7 @@ func (s *State) MissedNodes() (missed []atoll.NodeID) {
 }
 
 // recoveryAfter returns the record with which a reconciliation ends. It keeps the findings so far.
-func (c *Catalog) recoveryAfter(restored, recovery, lastNode KeyValue) (r Recovery, err error) {
+func (c *Reconciler) recoveryAfter(restored, recovery, lastNode KeyValue) (r Recovery, err error) {
 	var from Restored
 	err = errors.Join(decode(restored, &from), decodeOptional(recovery, &r), decodeOptional(lastNode, &r.LastNode))
 	r.Taken, r.Nodes = from.Taken, slices.Sorted(maps.Keys(c.State().Nodes))
@@ -71,7 +71,7 @@ func (c *Catalog) recoveryAfter(restored, recovery, lastNode KeyValue) (r Recove
 
 // AddFinding records a finding while State.Restored stands, unless there are MaxFindings of its code. Call it
 // before the change that it describes, so that an interrupted reconciliation loses none, and ReviewFindings afterwards.
-func (c *Catalog) AddFinding(ctx context.Context, f Finding) error {
+func (c *Reconciler) AddFinding(ctx context.Context, f Finding) error {
 	_, err := c.changeRecord(ctx, keyRecovery, []string{keyRestored}, func(r *Recovery, _ bool) (bool, error) {
 		r.Findings = slices.DeleteFunc(r.Findings, func(old Finding) bool { return old.Code == f.Code && old.Medium == f.Medium })
 		others := 0
@@ -87,7 +87,7 @@ func (c *Catalog) AddFinding(ctx context.Context, f Finding) error {
 }
 
 // ReviewFindings drops the findings that no longer apply to their media, fills in the substitute names, and returns the rest.
-func (c *Catalog) ReviewFindings(ctx context.Context) ([]Finding, error) {
+func (c *Reconciler) ReviewFindings(ctx context.Context) ([]Finding, error) {
 	r, err := c.changeRecord(ctx, keyRecovery, nil, func(r *Recovery, _ bool) (bool, error) {
 		if len(r.Findings) == 0 {
 			return false, nil
@@ -96,7 +96,7 @@ func (c *Catalog) ReviewFindings(ctx context.Context) ([]Finding, error) {
 		for _, f := range r.Findings {
 			ids = append(ids, f.Medium)
 		}
-		media, err := c.MediaOf(ctx, ids)
+		media, err := c.media.MediaOf(ctx, ids)
 		before := r.Findings
 		r.Findings = nil
 		for _, f := range before {
@@ -118,7 +118,7 @@ func (c *Catalog) ReviewFindings(ctx context.Context) ([]Finding, error) {
 }
 
 // ResumeDeletion removes the Recovery, if there is one. It returns ErrUnavailable during a reconciliation.
-func (c *Catalog) ResumeDeletion(ctx context.Context) error {
+func (c *Reconciler) ResumeDeletion(ctx context.Context) error {
 	ctx, done := bound(ctx)
 	defer done()
 	res, ok, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: keyRestored}}, Then: []Op{{Key: keyRecovery, Delete: true}}, Read: []string{keyRestored}})

@@ -16,7 +16,7 @@ const maxFollowingRules = maxTxnOps - 28
 // references keeps the records that name a medium with that medium, through one transaction (K11). Whatever renames,
 // removes, restores or gives away a medium calls follow, and then apply. references_test.go lists all such records.
 type references struct {
-	c     *Catalog
+	c     *Tree
 	rules []*storedRule // This is nil until they have been read.
 }
 
@@ -30,7 +30,7 @@ type storedRule struct {
 func (refs *references) follow(ctx context.Context, old Medium, next *Medium) error {
 	moves := old.Name != next.Name || (old.State == MediumLive) != (next.State == MediumLive)
 	if old.State == MediumLive && (moves || cmp.Or(old.Owner, Root) != cmp.Or(next.Owner, Root)) {
-		if err := refs.c.bindKeysTo(ctx, old); err != nil {
+		if err := refs.c.keys.bindKeysTo(ctx, old); err != nil {
 			return err
 		}
 	}

@@ -97,7 +97,7 @@ func parseRemoteCopyKey(key string) (RemoteCopyKey, bool) {
 // UpdateRemoteCopy changes the record of a medium's copies at a remote, or creates it. It takes name, kind
 // and owner from m. change may run more than once. It returns ErrNotExist if the medium or the remote is
 // gone; ErrTooLarge beyond MaxRemoteCopies.
-func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string, change func(*RemoteCopy)) (RemoteCopy, error) {
+func (c *RemoteRecords) UpdateRemoteCopy(ctx context.Context, m Medium, remote string, change func(*RemoteCopy)) (RemoteCopy, error) {
 	key, needs := remoteCopyKey(RemoteCopyKey{m.ID, remote}), []string{recordKey(m.ID), remotePrefix + remote}
 	out, err := c.changeRecord(ctx, key, needs, func(r *RemoteCopy, found bool) (bool, error) {
 		if !found && c.State().RemoteCopies.Len() >= MaxRemoteCopies {
@@ -121,7 +121,7 @@ func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string,
 }
 
 // RemoveRemoteCopy deletes the record. A missing record is not an error.
-func (c *Catalog) RemoveRemoteCopy(ctx context.Context, k RemoteCopyKey) error {
+func (c *RemoteRecords) RemoveRemoteCopy(ctx context.Context, k RemoteCopyKey) error {
 	return c.removeRecord(ctx, remoteCopyKey(k))
 }
 

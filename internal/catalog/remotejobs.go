@@ -108,7 +108,7 @@ func (st *State) RemoteJob(id string) RemoteJob {
 
 // AddRemoteJob records a job, under a new ID if it has none. It returns ErrExist if the ID is taken,
 // ErrNotExist if the remote is gone, ErrTooLarge beyond MaxRemoteJobs.
-func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, error) {
+func (c *RemoteRecords) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, error) {
 	if c.State().RemoteJobs.Len() >= MaxRemoteJobs {
 		return RemoteJob{}, fmt.Errorf("start a %s job: a cluster can have %d: %w", j.Kind, MaxRemoteJobs, atoll.ErrTooLarge)
 	}
@@ -118,7 +118,7 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 	}
 	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies.Get(RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}).Last.ID == ""
 	if firstCopy {
-		m, _ := c.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
+		m, _ := c.media.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
 		for _, a := range m.Ancestors {
 			j.Ancestors = append(j.Ancestors, a.Medium)
 		}
@@ -131,7 +131,7 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 }
 
 // RemoteJob reads a job's record, which State may not show yet. It may fail with ErrNotExist.
-func (c *Catalog) RemoteJob(ctx context.Context, id string) (j RemoteJob, err error) {
+func (c *RemoteRecords) RemoteJob(ctx context.Context, id string) (j RemoteJob, err error) {
 	if err := c.readRecord(ctx, remoteJobPrefix+id, &j); err != nil {
 		return j, fmt.Errorf("task %q: %w", id, err)
 	}
@@ -139,7 +139,7 @@ func (c *Catalog) RemoteJob(ctx context.Context, id string) (j RemoteJob, err er
 }
 
 // UpdateRemoteJob changes a job, unless change fails. change may run more than once. It may fail with ErrNotExist.
-func (c *Catalog) UpdateRemoteJob(ctx context.Context, id string, change func(*RemoteJob) error) (RemoteJob, error) {
+func (c *RemoteRecords) UpdateRemoteJob(ctx context.Context, id string, change func(*RemoteJob) error) (RemoteJob, error) {
 	out, err := c.changeRecord(ctx, remoteJobPrefix+id, nil, func(j *RemoteJob, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
@@ -158,6 +158,6 @@ func (c *Catalog) UpdateRemoteJob(ctx context.Context, id string, change func(*R
 }
 
 // RemoveRemoteJob deletes a job's record. A missing record is not an error.
-func (c *Catalog) RemoveRemoteJob(ctx context.Context, id string) error {
+func (c *RemoteRecords) RemoveRemoteJob(ctx context.Context, id string) error {
 	return c.removeRecord(ctx, remoteJobPrefix+id)
 }

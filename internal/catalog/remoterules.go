@@ -124,7 +124,7 @@ func (st *State) CheckRule(r RemoteRule) error {
 
 // AddRemoteRule records a rule with a fresh State. It returns ErrExist if its name is taken,
 // and ErrNotExist if the remote is gone.
-func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
+func (c *RemoteRecords) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
 	r.State = RuleState{Since: now()}
 	r.State.Locks = NewRuleLocks(r.Lock, r.State.Since)
 	err := c.State().CheckRule(r)
@@ -143,7 +143,7 @@ func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, 
 }
 
 // RemoteRule reads a rule's record, which State may not show yet. It may fail with ErrNotExist.
-func (c *Catalog) RemoteRule(ctx context.Context, name string) (r RemoteRule, err error) {
+func (c *RemoteRecords) RemoteRule(ctx context.Context, name string) (r RemoteRule, err error) {
 	if err := c.readRecord(ctx, remoteRulePrefix+name, &r); err != nil {
 		return r, fmt.Errorf("rule %.80q: %w", name, err)
 	}
@@ -152,7 +152,7 @@ func (c *Catalog) RemoteRule(ctx context.Context, name string) (r RemoteRule, er
 
 // UpdateRemoteRule changes a rule, unless change fails or changes nothing. change may run more than
 // once. It may fail with ErrNotExist.
-func (c *Catalog) UpdateRemoteRule(ctx context.Context, name string, change func(*RemoteRule) error) (RemoteRule, error) {
+func (c *RemoteRecords) UpdateRemoteRule(ctx context.Context, name string, change func(*RemoteRule) error) (RemoteRule, error) {
 	out, err := c.changeRecord(ctx, remoteRulePrefix+name, nil, func(r *RemoteRule, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
@@ -170,7 +170,7 @@ func (c *Catalog) UpdateRemoteRule(ctx context.Context, name string, change func
 }
 
 // RemoveRemoteRule deletes a rule's record. A missing record is not an error.
-func (c *Catalog) RemoveRemoteRule(ctx context.Context, name string) error {
+func (c *RemoteRecords) RemoveRemoteRule(ctx context.Context, name string) error {
 	return c.removeRecord(ctx, remoteRulePrefix+name)
 }
 

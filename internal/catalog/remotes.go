@@ -79,7 +79,7 @@ func ValidateRemoteName(name string) error {
 }
 
 // AddRemote records a remote. It returns ErrExist if its name is taken.
-func (c *Catalog) AddRemote(ctx context.Context, r Remote) (Remote, error) {
+func (c *RemoteRecords) AddRemote(ctx context.Context, r Remote) (Remote, error) {
 	if err := ValidateRemoteName(r.Name); err != nil {
 		return Remote{}, err
 	}
@@ -95,7 +95,7 @@ func (c *Catalog) AddRemote(ctx context.Context, r Remote) (Remote, error) {
 }
 
 // Remote reads a remote's record, which State may not show yet. It may fail with ErrNotExist.
-func (c *Catalog) Remote(ctx context.Context, name string) (r Remote, err error) {
+func (c *RemoteRecords) Remote(ctx context.Context, name string) (r Remote, err error) {
 	if err := ValidateRemoteName(name); err != nil {
 		return r, err
 	}
@@ -106,7 +106,7 @@ func (c *Catalog) Remote(ctx context.Context, name string) (r Remote, err error)
 }
 
 // UpdateRemote changes a remote. It may fail with ErrNotExist.
-func (c *Catalog) UpdateRemote(ctx context.Context, name string, change func(*Remote)) (Remote, error) {
+func (c *RemoteRecords) UpdateRemote(ctx context.Context, name string, change func(*Remote)) (Remote, error) {
 	r, err := c.changeRecord(ctx, remotePrefix+name, nil, func(r *Remote, found bool) (bool, error) {
 		if !found {
 			return false, atoll.ErrNotExist
@@ -121,7 +121,7 @@ func (c *Catalog) UpdateRemote(ctx context.Context, name string, change func(*Re
 }
 
 // RemoveRemote deletes the records of a remote, its rules and its copies. It may fail with ErrNotExist.
-func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
+func (c *RemoteRecords) RemoveRemote(ctx context.Context, name string) error {
 	if _, err := c.Remote(ctx, name); err != nil {
 		return err
 	}

@@ -8,17 +8,17 @@ const DefaultReplicas = 3
 
 // SetCopiesWanted records whether any medium wants n replicas. Creating or changing a medium sets the mark,
 // and only this method clears it. Copysets of a size that is not wanted get more members.
-func (c *Catalog) SetCopiesWanted(ctx context.Context, n int, wanted bool) error {
+func (c *CopysetRecords) SetCopiesWanted(ctx context.Context, n int, wanted bool) error {
 	return c.setWanted(ctx, copiesKey(n), wanted)
 }
 
 // SetCodeWanted records whether any medium wants an erasure code, or holds shards of it. Only this method
 // clears the mark.
-func (c *Catalog) SetCodeWanted(ctx context.Context, code Code, wanted bool) error {
+func (c *CopysetRecords) SetCodeWanted(ctx context.Context, code Code, wanted bool) error {
 	return c.setWanted(ctx, codeKey(code), wanted)
 }
 
-func (c *Catalog) setWanted(ctx context.Context, key string, wanted bool) error {
+func (c *CopysetRecords) setWanted(ctx context.Context, key string, wanted bool) error {
 	if !wanted {
 		return c.removeRecord(ctx, key)
 	}

@@ -47,7 +47,7 @@ func (st *State) Retired(c Certificate) bool {
 
 // SetRetiring sets Certificate.Retiring of a server that has a certificate. With rev other than 0, it does nothing if the
 // record has changed since.
-func (c *Catalog) SetRetiring(ctx context.Context, server string, retiring bool, rev int64) error {
+func (c *TrustRecords) SetRetiring(ctx context.Context, server string, retiring bool, rev int64) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := certPrefix + (&Certificate{Server: server}).Subject()

@@ -16,7 +16,7 @@ var ErrDiverged = fmt.Errorf("the cluster went back in time and has continued wi
 
 // MarkReverted treats the catalog as restored from a backup, because a node's disk is newer. The disk last saw the given
 // generation. It does nothing if the catalog is marked already, and returns ErrDiverged if it is too late.
-func (c *Catalog) MarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
+func (c *Reconciler) MarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
 	err := retryRaces(func() error { return c.tryMarkReverted(ctx, id, generation) })
 	if err == atoll.ErrConflict {
 		return fmt.Errorf("record that the metadata went back in time: %w", err)
@@ -25,7 +25,7 @@ func (c *Catalog) MarkReverted(ctx context.Context, id atoll.NodeID, generation 
 }
 
 // tryMarkReverted returns errRaced if the catalog has changed meanwhile.
-func (c *Catalog) tryMarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
+func (c *Reconciler) tryMarkReverted(ctx context.Context, id atoll.NodeID, generation int64) error {
 	stored, v, err := c.reload(ctx)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (s *State) continuedWithout(id atoll.NodeID, lastHead int64) bool {
 }
 
 // lastMediaChanges returns the revisions at which any head and any medium's record last changed.
-func (c *Catalog) lastMediaChanges(ctx context.Context) (head, record int64, err error) {
+func (c *Reconciler) lastMediaChanges(ctx context.Context) (head, record int64, err error) {
 	for _, prefix := range []string{headPrefix, recordPrefix} {
 		_, err = c.walk(ctx, Scan{Prefix: prefix}, false, func(page []KeyValue) error {
 			for _, kv := range page {
@@ -105,7 +105,7 @@ func (c *Catalog) lastMediaChanges(ctx context.Context) (head, record int64, err
 }
 
 // skipNumbers makes a transaction advance the numbers that Load advances.
-func (c *Catalog) skipNumbers(ctx context.Context, w string, t *Txn) error {
+func (c *Reconciler) skipNumbers(ctx context.Context, w string, t *Txn) error {
 	got, err := c.read(ctx, keyLastNode, keyLastSet, keyLastEntry)
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func fingerprint(id string, created time.Time) string {
 
 // RevokeAccessKeys deletes keys, and lists them in the mirrors that may have carried them. If that fails,
 // TrackAccessKeys does it later.
-func (c *Catalog) RevokeAccessKeys(ctx context.Context, keys ...AccessKey) error {
+func (c *AccessKeyRecords) RevokeAccessKeys(ctx context.Context, keys ...AccessKey) error {
 	for _, k := range keys {
 		if err := c.deleteAccessKey(ctx, k.ID); err != nil {
 			return err
@@ -57,7 +57,7 @@ func (c *Catalog) RevokeAccessKeys(ctx context.Context, keys ...AccessKey) error
 
 // TrackAccessKeys gives a marker to the keys that a mirror may carry, and lists the revocations that were not listed.
 // Call it before keys are sent, and before they are accepted.
-func (c *Catalog) TrackAccessKeys(ctx context.Context, m Mirror) error {
+func (c *AccessKeyRecords) TrackAccessKeys(ctx context.Context, m Mirror) error {
 	carries, err := c.mayCarry(ctx, m)
 	if err != nil {
 		return fmt.Errorf("track the access keys of mirror %q: %w", m.Name, err)
@@ -86,7 +86,7 @@ func (c *Catalog) TrackAccessKeys(ctx context.Context, m Mirror) error {
 }
 
 // putMarker does nothing if the key has changed since it was read.
-func (c *Catalog) putMarker(ctx context.Context, k AccessKey) error {
+func (c *AccessKeyRecords) putMarker(ctx context.Context, k AccessKey) error {
 	ctx, done := bound(ctx)
 	defer done()
 	w, marker := c.mark(), AccessKey{ID: k.ID, Created: k.Created, User: k.User, BucketOwner: k.BucketOwner, Mirrors: k.Mirrors}
@@ -97,8 +97,8 @@ func (c *Catalog) putMarker(ctx context.Context, k AccessKey) error {
 }
 
 // mayCarry returns a function that reports whether a mirror has brought a key, or may have sent it.
-func (c *Catalog) mayCarry(ctx context.Context, m Mirror) (func(AccessKey) bool, error) {
-	media, err := c.MediaOf(ctx, m.Media)
+func (c *AccessKeyRecords) mayCarry(ctx context.Context, m Mirror) (func(AccessKey) bool, error) {
+	media, err := c.media.MediaOf(ctx, m.Media)
 	owners := map[string]bool{}
 	for _, rec := range media {
 		if rec.Kind == KindFS {
@@ -111,7 +111,7 @@ func (c *Catalog) mayCarry(ctx context.Context, m Mirror) (func(AccessKey) bool,
 }
 
 // listRevoked lists deleted keys in all mirrors that may have carried them, and then deletes their markers.
-func (c *Catalog) listRevoked(ctx context.Context, keys []AccessKey) error {
+func (c *AccessKeyRecords) listRevoked(ctx context.Context, keys []AccessKey) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -128,7 +128,7 @@ func (c *Catalog) listRevoked(ctx context.Context, keys []AccessKey) error {
 	return nil
 }
 
-func (c *Catalog) listRevokedIn(ctx context.Context, m Mirror, keys []AccessKey) error {
+func (c *AccessKeyRecords) listRevokedIn(ctx context.Context, m Mirror, keys []AccessKey) error {
 	carries, err := c.mayCarry(ctx, m)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (c *Catalog) listRevokedIn(ctx context.Context, m Mirror, keys []AccessKey)
 	if len(revoked) == 0 {
 		return nil
 	}
-	_, err = c.UpdateMirror(ctx, m, func(m *Mirror) error {
+	_, err = c.remotes.UpdateMirror(ctx, m, func(m *Mirror) error {
 		all := append(slices.DeleteFunc(m.RevokedKeys, func(old string) bool { return slices.Contains(revoked, old) }), revoked...)
 		m.RevokedKeys = all[max(len(all)-maxRevokedKeys, 0):]
 		return nil

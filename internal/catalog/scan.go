@@ -23,7 +23,7 @@ const (
 
 // scan returns up to limit (0: all) keys under prefix that are greater than after, as
 // they were at one revision, and that revision.
-func (c *Catalog) scan(ctx context.Context, prefix, after string, limit int) (out []KeyValue, rev int64, err error) {
+func (c *client) scan(ctx context.Context, prefix, after string, limit int) (out []KeyValue, rev int64, err error) {
 	for range maxRescans {
 		out = nil
 		rev, err = c.walk(ctx, Scan{Prefix: prefix, After: after, Limit: limit}, true, func(page []KeyValue) error {
@@ -42,7 +42,7 @@ func (c *Catalog) scan(ctx context.Context, prefix, after string, limit int) (ou
 
 // walk calls fn for each page of a range and returns the revision of the first. With pinned, all pages show
 // that revision, and walk returns ErrConflict if it is compacted meanwhile.
-func (c *Catalog) walk(ctx context.Context, all Scan, pinned bool, fn func([]KeyValue) error) (first int64, err error) {
+func (c *client) walk(ctx context.Context, all Scan, pinned bool, fn func([]KeyValue) error) (first int64, err error) {
 	next := Scan{Prefix: all.Prefix, After: all.After, Limit: firstPageKeys}
 	for seen := 0; ; {
 		if all.Limit > 0 {
@@ -74,7 +74,7 @@ func (c *Catalog) walk(ctx context.Context, all Scan, pinned bool, fn func([]Key
 
 // page reads one page, retrying while the store does not answer. Each retry asks for
 // fewer keys, in case their size was the cause; s.Limit is what was asked for last.
-func (c *Catalog) page(ctx context.Context, s *Scan) ([]KeyValue, int64, error) {
+func (c *client) page(ctx context.Context, s *Scan) ([]KeyValue, int64, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	for backoff := retry.NewBackoff(retryWait, retryMax); ; {
@@ -88,7 +88,7 @@ func (c *Catalog) page(ctx context.Context, s *Scan) ([]KeyValue, int64, error) 
 	}
 }
 
-func (c *Catalog) tryPage(ctx context.Context, s Scan) ([]KeyValue, int64, error) {
+func (c *client) tryPage(ctx context.Context, s Scan) ([]KeyValue, int64, error) {
 	if s.Rev == 0 {
 		return c.kv.Range(ctx, s.Prefix, s.After, s.Limit)
 	}

@@ -12,7 +12,7 @@ const secretBytes = 32
 
 // Secret returns a secret that all servers of the cluster share under a name, drawn
 // when it is first asked for.
-func (c *Catalog) Secret(ctx context.Context, name string) ([]byte, error) {
+func (c *TrustRecords) Secret(ctx context.Context, name string) ([]byte, error) {
 	if name == "" || len(name) > maxElement {
 		return nil, fmt.Errorf("shared secret %q: %w", name, atoll.ErrInvalid)
 	}
@@ -36,7 +36,7 @@ func (c *Catalog) Secret(ctx context.Context, name string) ([]byte, error) {
 }
 
 // dropSecrets extends t to delete all shared secrets.
-func (c *Catalog) dropSecrets(ctx context.Context, t *Txn) error {
+func (c *TrustRecords) dropSecrets(ctx context.Context, t *Txn) error {
 	kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
 	for _, kv := range kvs {
 		t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})

@@ -26,7 +26,7 @@ import (
 // catalog says that the lease has ended, and then it never comes back; open another
 // one. Its methods may be called concurrently.
 type Session struct {
-	c       *Catalog
+	c       *client
 	proc    Process
 	lease   LeaseID
 	gen     int64                      // gen is the catalog's generation at the opening.
@@ -50,7 +50,7 @@ type Session struct {
 // OpenSession records the process under a new lease. With a zero ID one is
 // drawn: an ID belongs to one session, not to a machine. ErrBusy when the ID is
 // in use. ctx bounds the opening only.
-func (c *Catalog) OpenSession(ctx context.Context, p Process) (*Session, error) {
+func (c *Sessions) OpenSession(ctx context.Context, p Process) (*Session, error) {
 	for try := 1; ; try++ {
 		s, err := c.openSession(ctx, p)
 		// On a stalled disk the lease can expire before the record is written.
@@ -60,7 +60,7 @@ func (c *Catalog) OpenSession(ctx context.Context, p Process) (*Session, error) 
 	}
 }
 
-func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) {
+func (c *Sessions) openSession(ctx context.Context, p Process) (*Session, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	if p.ID.IsZero() {
@@ -72,7 +72,7 @@ func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) 
 	if p.Started.IsZero() {
 		p.Started = now()
 	}
-	s := &Session{c: c, proc: p, lost: make(chan struct{}), writes: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+	s := &Session{c: c.client, proc: p, lost: make(chan struct{}), writes: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	s.mu.serves = make(map[atoll.NodeID]int64)
 	s.mu.reports = make(map[atoll.NodeID]sentReport)
 	s.mu.proc = p
@@ -369,7 +369,7 @@ func (s *Session) gone() error {
 // EndSession ends the session of a process that is known to be dead, so that
 // nobody need wait for its lease: the caller holds a lock that the process held
 // for its whole life. A session that has ended is no error.
-func (c *Catalog) EndSession(ctx context.Context, id atoll.UUID) error {
+func (c *Sessions) EndSession(ctx context.Context, id atoll.UUID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	c.ends.add(processKey(id), time.Now(), true)
@@ -384,7 +384,7 @@ func (c *Catalog) EndSession(ctx context.Context, id atoll.UUID) error {
 }
 
 // revoke ends a lease, asking again while the store does not answer.
-func (c *Catalog) revoke(ctx context.Context, id LeaseID) error {
+func (c *Sessions) revoke(ctx context.Context, id LeaseID) error {
 	for backoff := retry.NewBackoff(retryWait, retryMax); ; {
 		try, done := context.WithTimeout(ctx, tryTimeout)
 		err := c.kv.Revoke(try, id)

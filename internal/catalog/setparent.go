@@ -12,7 +12,7 @@ import (
 // SetParent turns a medium that was never written into a clone of a version of the given size, which
 // the caller has pinned. The medium must have no clients, because its primary is fenced without a wait.
 // It returns ErrInvalid if the medium cannot become that clone. It may be repeated.
-func (c *Catalog) SetParent(ctx context.Context, id, parent atoll.MediumID, version uint64, size int64) error {
+func (c *Tree) SetParent(ctx context.Context, id, parent atoll.MediumID, version uint64, size int64) error {
 	ctx, done, err := c.begin(ctx)
 	if err != nil {
 		return err
@@ -22,7 +22,7 @@ func (c *Catalog) SetParent(ctx context.Context, id, parent atoll.MediumID, vers
 	return wrapf(err, "make medium %v a clone", id)
 }
 
-func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Parent, size int64) error {
+func (c *Tree) trySetParent(ctx context.Context, id atoll.MediumID, from Parent, size int64) error {
 	got, err := c.read(ctx, recordKey(id), headKey(id), recordKey(from.Medium), headKey(from.Medium))
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Pare
 }
 
 // putFoundParent gives the record from a backup the parent that SetParent has given the medium since.
-func (c *Catalog) putFoundParent(ctx context.Context, old, found Medium) (Medium, error) {
+func (c *Reconciler) putFoundParent(ctx context.Context, old, found Medium) (Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	old.Parent, old.Ancestors, old.Plaintext = found.Parent, found.Ancestors, found.Plaintext

@@ -10,14 +10,14 @@ import (
 // ShardCopyset finds or makes a copyset with the members of like, only for segments of so many data shards.
 // A lost node endangers shards sooner than replicas, and this lets repair tell them apart.
 // Concurrent callers may make a set each, which does no harm.
-func (c *Catalog) ShardCopyset(ctx context.Context, like Copyset, data int) (Copyset, error) {
+func (c *CopysetRecords) ShardCopyset(ctx context.Context, like Copyset, data int) (Copyset, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	set, err := retryRacesFor(func() (Copyset, error) { return c.shardCopyset(ctx, like, data) })
 	return set, wrapf(err, "make copyset for shards on nodes %v", like.Nodes)
 }
 
-func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set Copyset, err error) {
+func (c *CopysetRecords) shardCopyset(ctx context.Context, like Copyset, data int) (set Copyset, err error) {
 	foreign := func(id atoll.NodeID) bool { return !slices.Contains(like.Nodes, id) }
 	for _, s := range c.State().Copysets {
 		open := s.Data == data && s.Depth() == 0 && len(s.Moves) == 0

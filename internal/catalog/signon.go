@@ -99,7 +99,7 @@ type SignOnCheck struct {
 }
 
 // SetProvider replaces the provider and its client secret. A provider without an issuer removes both.
-func (c *Catalog) SetProvider(ctx context.Context, p Provider, secret string, ring *crypt.Keyring) error {
+func (c *UserRecords) SetProvider(ctx context.Context, p Provider, secret string, ring *crypt.Keyring) error {
 	ctx, done := bound(ctx)
 	defer done()
 	err := retryRaces(func() error {
@@ -123,7 +123,7 @@ func (c *Catalog) SetProvider(ctx context.Context, p Provider, secret string, ri
 }
 
 // addClientSecret has a transaction store the secret, wrapped with the cluster's present key if there is one.
-func (c *Catalog) addClientSecret(ctx context.Context, t *Txn, w string, k AccessKey, ring *crypt.Keyring) error {
+func (c *UserRecords) addClientSecret(ctx context.Context, t *Txn, w string, k AccessKey, ring *crypt.Keyring) error {
 	e, err := c.Encryption(ctx)
 	if err == nil {
 		err = k.wrap(ring, e.Key)
@@ -137,7 +137,7 @@ func (c *Catalog) addClientSecret(ctx context.Context, t *Txn, w string, k Acces
 }
 
 // wrapClientSecret wraps the secret, if there is one, with the cluster's present key. It may fail with errRaced.
-func (c *Catalog) wrapClientSecret(ctx context.Context, ring *crypt.Keyring, present crypt.KeyID) error {
+func (c *UserRecords) wrapClientSecret(ctx context.Context, ring *crypt.Keyring, present crypt.KeyID) error {
 	var k AccessKey
 	rev, err := c.readOptional(ctx, keyClientSecret, &k)
 	if err != nil || rev == 0 || k.Key.KeyID() == present {
@@ -155,7 +155,7 @@ func (c *Catalog) wrapClientSecret(ctx context.Context, ring *crypt.Keyring, pre
 
 // ClientSecret returns the secret that belongs to p. It returns ErrConflict if p was replaced, and ErrNotExist
 // after a restore of the catalog.
-func (c *Catalog) ClientSecret(ctx context.Context, p *Provider, ring *crypt.Keyring) (string, error) {
+func (c *UserRecords) ClientSecret(ctx context.Context, p *Provider, ring *crypt.Keyring) (string, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, keyOverrides, keyClientSecret)
@@ -180,7 +180,7 @@ func (c *Catalog) ClientSecret(ctx context.Context, p *Provider, ring *crypt.Key
 }
 
 // SignOnCheck returns the record under a user's name, which is empty if there is none.
-func (c *Catalog) SignOnCheck(ctx context.Context, name string) (check SignOnCheck, err error) {
+func (c *UserRecords) SignOnCheck(ctx context.Context, name string) (check SignOnCheck, err error) {
 	if check.Rev, err = c.readOptional(ctx, checkPrefix+name, &check); err != nil {
 		return SignOnCheck{}, fmt.Errorf("read the last check of user %q: %w", name, err)
 	}
@@ -188,7 +188,7 @@ func (c *Catalog) SignOnCheck(ctx context.Context, name string) (check SignOnChe
 }
 
 // SignOnChecks returns all records by the names of their users.
-func (c *Catalog) SignOnChecks(ctx context.Context) (map[string]SignOnCheck, error) {
+func (c *UserRecords) SignOnChecks(ctx context.Context) (map[string]SignOnCheck, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, checkPrefix, "", 0)
@@ -206,7 +206,7 @@ func (c *Catalog) SignOnChecks(ctx context.Context) (map[string]SignOnCheck, err
 
 // SaveSignOn replaces a user's check and updates check.Rev. With withUser it also replaces the user's record, or creates
 // it if u.Rev is 0. It returns ErrConflict if a record that it replaces has changed since it was read.
-func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *SignOnCheck) error {
+func (c *UserRecords) SaveSignOn(ctx context.Context, u User, withUser bool, check *SignOnCheck) error {
 	if u.Rev == 0 {
 		if err := cmp.Or(CheckUserName(u.Name), c.admit(Root)); err != nil {
 			return fmt.Errorf("record user %q: %w", u.Name, err)
@@ -230,7 +230,7 @@ func (c *Catalog) SaveSignOn(ctx context.Context, u User, withUser bool, check *
 }
 
 // RemoveSignOnCheck deletes the record of a user who is gone, unless it has changed since it was read at rev.
-func (c *Catalog) RemoveSignOnCheck(ctx context.Context, name string, rev int64) error {
+func (c *UserRecords) RemoveSignOnCheck(ctx context.Context, name string, rev int64) error {
 	ctx, done := bound(ctx)
 	defer done()
 	if err := c.deleteAt(ctx, checkPrefix+name, rev); err != nil {

@@ -87,7 +87,7 @@ func (st *State) PartsOf(id atoll.CopysetID, splits int) []Copyset {
 // SplitCopyset gives half of a set's segments to a new copyset with the same members, in one transaction (K9).
 // No data moves, and neither half takes new segments again. It returns ErrInvalid during a move or at MaxSplitDepth,
 // and ErrConflict if the set has changed since it was read.
-func (c *Catalog) SplitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
+func (c *CopysetRecords) SplitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
 	switch {
 	case len(set.Moves) > 0:
 		err = fmt.Errorf("a member is being replaced: %w", atoll.ErrInvalid)
@@ -102,7 +102,7 @@ func (c *Catalog) SplitCopyset(ctx context.Context, set Copyset) (rest, half Cop
 	return rest, half, nil
 }
 
-func (c *Catalog) splitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
+func (c *CopysetRecords) splitCopyset(ctx context.Context, set Copyset) (rest, half Copyset, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	err = retryRaces(func() error {
@@ -133,7 +133,7 @@ func (c *Catalog) splitCopyset(ctx context.Context, set Copyset) (rest, half Cop
 }
 
 // nextCopyset returns an unused id, and the start of a transaction that takes it.
-func (c *Catalog) nextCopyset(ctx context.Context, w string) (atoll.CopysetID, Txn, error) {
+func (c *CopysetRecords) nextCopyset(ctx context.Context, w string) (atoll.CopysetID, Txn, error) {
 	var last atoll.CopysetID
 	rev, err := c.readOptional(ctx, keyLastSet, &last)
 	if err != nil {

@@ -65,17 +65,17 @@ type raw struct {
 // State returns the state as this process knows it now: changes by others
 // arrive by a watch, changes by this Catalog before their call returns, if the
 // watch is not late. Decisions that need more are transactions.
-func (c *Catalog) State() *State { return &c.state.Load().State }
+func (c *client) State() *State { return &c.state.Load().State }
 
 // wakeEvery bounds the wait for Changed, for loops that retry or also depend on something outside the state.
 const wakeEvery = 5 * time.Second
 
 // Changed returns a channel that closes when State changes next, or after some seconds without
 // a change. Take it before State to miss nothing.
-func (c *Catalog) Changed() <-chan struct{} { return c.state.Load().next }
+func (c *client) Changed() <-chan struct{} { return c.state.Load().next }
 
 // load reads the whole state at one revision.
-func (c *Catalog) load(ctx context.Context) (*raw, error) {
+func (c *client) load(ctx context.Context) (*raw, error) {
 	kvs, rev, err := c.scan(ctx, statePrefix, "", 0)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (c *Catalog) load(ctx context.Context) (*raw, error) {
 
 // watch follows the store until ctx ends. When the watch breaks, or what it
 // tells cannot be understood, it loads everything anew.
-func (c *Catalog) watch(ctx context.Context, r *raw) {
+func (c *client) watch(ctx context.Context, r *raw) {
 	for ctx.Err() == nil {
 		err := c.follow(ctx, r)
 		if ctx.Err() != nil {
@@ -112,7 +112,7 @@ func (c *Catalog) watch(ctx context.Context, r *raw) {
 	}
 }
 
-func (c *Catalog) reload(ctx context.Context) (*raw, *view, error) {
+func (c *client) reload(ctx context.Context) (*raw, *view, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	fresh, err := c.load(ctx)
@@ -124,7 +124,7 @@ func (c *Catalog) reload(ctx context.Context) (*raw, *view, error) {
 }
 
 // follow applies changes until the watch ends.
-func (c *Catalog) follow(ctx context.Context, r *raw) error {
+func (c *client) follow(ctx context.Context, r *raw) error {
 	ctx, stop := context.WithCancel(ctx)
 	c.unfollow.Store(&stop)
 	batches := c.kv.Watch(ctx, statePrefix, r.rev+1)
@@ -163,7 +163,7 @@ func (c *Catalog) follow(ctx context.Context, r *raw) error {
 // was at before. A lower one is that of another store, restored from a backup: its
 // watches say nothing until it is as far as the old one was, so the state is loaded
 // anew.
-func (c *Catalog) seen(before, rev int64) {
+func (c *client) seen(before, rev int64) {
 	if rev == 0 || rev >= before {
 		return
 	}
@@ -173,14 +173,14 @@ func (c *Catalog) seen(before, rev int64) {
 }
 
 // replace publishes a new state and wakes those who wait for it.
-func (c *Catalog) replace(v *view) {
+func (c *client) replace(v *view) {
 	c.clock.SetRecord(v.clock)
 	old := c.state.Swap(v)
 	close(old.next)
 }
 
 // await gives the watch a moment to show revision rev.
-func (c *Catalog) await(ctx context.Context, rev int64) {
+func (c *client) await(ctx context.Context, rev int64) {
 	t := time.NewTimer(time.Second)
 	defer t.Stop()
 	for {

@@ -17,14 +17,14 @@ type Closed struct {
 // SwapNames exchanges the names of two live media in one transaction, on condition that neither was acquired
 // or renamed since it was closed; otherwise it returns ErrConflict. So a primary never has one of them open
 // under the other's name. After ErrTimeout the outcome is unknown until one of them is acquired.
-func (c *Catalog) SwapNames(ctx context.Context, a, b Closed) error {
+func (c *Tree) SwapNames(ctx context.Context, a, b Closed) error {
 	if err := c.swapNames(ctx, a, b); err != nil {
 		return fmt.Errorf("swap the names %q and %q: %w", a.Name, b.Name, err)
 	}
 	return nil
 }
 
-func (c *Catalog) swapNames(ctx context.Context, a, b Closed) error {
+func (c *Tree) swapNames(ctx context.Context, a, b Closed) error {
 	if a.ID == b.ID {
 		return fmt.Errorf("they are of one medium: %w", atoll.ErrInvalid)
 	}
@@ -53,7 +53,7 @@ func (c *Catalog) swapNames(ctx context.Context, a, b Closed) error {
 }
 
 // addRename extends t to give a closed medium the name that another medium gives up in t.
-func (c *Catalog) addRename(ctx context.Context, t *Txn, w string, closed Closed, to string) error {
+func (c *Tree) addRename(ctx context.Context, t *Txn, w string, closed Closed, to string) error {
 	got, err := c.read(ctx, recordKey(closed.ID), headKey(closed.ID))
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (c *Catalog) addRename(ctx context.Context, t *Txn, w string, closed Closed
 
 // NameRevisions returns, as of one moment, the revision at which each name was last given to a
 // medium; 0 if none has it.
-func (c *Catalog) NameRevisions(ctx context.Context, names []string) ([]int64, error) {
+func (c *Tree) NameRevisions(ctx context.Context, names []string) ([]int64, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	keys := make([]string, len(names))

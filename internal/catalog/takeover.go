@@ -71,7 +71,7 @@ func (s *sessionEnds) observe(ev KeyEvent, challenged map[string]time.Time) {
 
 // awaitPrimaryEnd returns once the primary that a head names can no longer answer for the medium.
 // It returns ErrBusy while that primary has its session.
-func (c *Catalog) awaitPrimaryEnd(ctx context.Context, h Head, kind MediumKind) error {
+func (c *Sessions) awaitPrimaryEnd(ctx context.Context, h Head, kind MediumKind) error {
 	key := processKey(h.Process)
 	got, err := c.read(ctx, key)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *Catalog) awaitPrimaryEnd(ctx context.Context, h Head, kind MediumKind) 
 // Challenge does nothing to a process whose release does not answer challenges.
 // After a success, a record without the mark in State proves an answer. So Challenge fails if the
 // process has ended, or if the watch is late.
-func (c *Catalog) Challenge(ctx context.Context, id atoll.UUID) error {
+func (c *Sessions) Challenge(ctx context.Context, id atoll.UUID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := processKey(id)
@@ -140,7 +140,7 @@ func (c *Catalog) Challenge(ctx context.Context, id atoll.UUID) error {
 	return c.awaitChallenge(ctx, rev)
 }
 
-func (c *Catalog) awaitChallenge(ctx context.Context, rev int64) error {
+func (c *Sessions) awaitChallenge(ctx context.Context, rev int64) error {
 	c.await(ctx, rev)
 	if c.State().Rev < rev {
 		return fmt.Errorf("wait for the watch to show a challenge: %w", atoll.ErrTimeout)

@@ -12,7 +12,7 @@ import (
 
 // AddToken records a join token, of which the cluster knows no secret, and forgets
 // those that have expired.
-func (c *Catalog) AddToken(ctx context.Context, rec pki.TokenRecord) error {
+func (c *TrustRecords) AddToken(ctx context.Context, rec pki.TokenRecord) error {
 	ctx, done := bound(ctx)
 	defer done()
 	old, err := c.Tokens(ctx)
@@ -39,7 +39,7 @@ func (c *Catalog) AddToken(ctx context.Context, rec pki.TokenRecord) error {
 }
 
 // Tokens lists the join tokens that were not used, also expired ones.
-func (c *Catalog) Tokens(ctx context.Context) ([]pki.TokenRecord, error) {
+func (c *TrustRecords) Tokens(ctx context.Context) ([]pki.TokenRecord, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	tokens, err := c.readAll(ctx, Scan{Prefix: tokenPrefix}, decodeAs[pki.TokenRecord])
@@ -47,7 +47,7 @@ func (c *Catalog) Tokens(ctx context.Context) ([]pki.TokenRecord, error) {
 }
 
 // DropToken forgets a join token. One that is not there is no error.
-func (c *Catalog) DropToken(ctx context.Context, id string) error {
+func (c *TrustRecords) DropToken(ctx context.Context, id string) error {
 	if err := checkToken(id); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (c *Catalog) DropToken(ctx context.Context, id string) error {
 // UseToken checks what a joiner presents and uses the token up: of any number of
 // joiners with one token, at any number of servers, one gets nil. ErrDenied for the
 // others, and for a token that is unknown or has expired.
-func (c *Catalog) UseToken(ctx context.Context, t pki.Token, now time.Time) (pki.TokenRecord, error) {
+func (c *TrustRecords) UseToken(ctx context.Context, t pki.Token, now time.Time) (pki.TokenRecord, error) {
 	var rec pki.TokenRecord
 	if err := checkToken(t.ID); err != nil {
 		return rec, err

@@ -26,7 +26,7 @@ type Trash struct {
 // TrashMedium takes a live medium, as it was read at m.Rev, out of the tree: its
 // name is free, nobody can acquire it, and it can be restored until it is purged.
 // ErrBusy while a live process owns it, ErrConflict when it was changed since.
-func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium, error) {
+func (c *Tree) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium, error) {
 	ctx, done, err := c.begin(ctx)
 	if err != nil {
 		return Medium{}, fmt.Errorf("move %q to the trash: %w", m.Name, err)
@@ -48,7 +48,7 @@ func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium
 
 // discard returns what puts a medium into the trash, but for its name: conditions,
 // writes, and the record. Nobody may own it at that moment.
-func (c *Catalog) discard(ctx context.Context, w string, refs *references, m Medium, note Trash) ([]Cmp, []Op, Medium, error) {
+func (c *Tree) discard(ctx context.Context, w string, refs *references, m Medium, note Trash) ([]Cmp, []Op, Medium, error) {
 	if note.Removed.IsZero() {
 		note.Removed = c.now()
 	}
@@ -68,7 +68,7 @@ func (c *Catalog) discard(ctx context.Context, w string, refs *references, m Med
 	}
 	cmps := []Cmp{{Key: recordKey(m.ID), Rev: m.Rev}, {Key: headKey(m.ID), Rev: h.Rev}}
 	if !h.Process.IsZero() {
-		if err := c.awaitPrimaryEnd(ctx, h, m.Kind); err != nil {
+		if err := c.sessions.awaitPrimaryEnd(ctx, h, m.Kind); err != nil {
 			return nil, nil, m, err
 		}
 		cmps = append(cmps, Cmp{Key: processKey(h.Process)})
@@ -83,7 +83,7 @@ func (c *Catalog) discard(ctx context.Context, w string, refs *references, m Med
 
 // Trashed returns up to limit (0: all) media in the trash, in the order of their
 // ids after the given one.
-func (c *Catalog) Trashed(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
+func (c *MediaRecords) Trashed(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	out, err := c.indexed(ctx, trashPrefix, after, limit, func(m Medium) bool { return m.State == MediumTrashed && m.Trash != nil })
@@ -94,7 +94,7 @@ func (c *Catalog) Trashed(ctx context.Context, after atoll.MediumID, limit int) 
 }
 
 // TrashNotes returns the notes on all media in the trash.
-func (c *Catalog) TrashNotes(ctx context.Context) (map[atoll.MediumID]Trash, error) {
+func (c *MediaRecords) TrashNotes(ctx context.Context) (map[atoll.MediumID]Trash, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, trashPrefix, "", 0)
@@ -119,7 +119,7 @@ func (c *Catalog) TrashNotes(ctx context.Context) (map[atoll.MediumID]Trash, err
 // RestoreMedium brings a medium in the trash back under a name. ErrNotExist when
 // it is not there, or, without parents, when the name's directory is not;
 // ErrExist when the name is taken.
-func (c *Catalog) RestoreMedium(ctx context.Context, id atoll.MediumID, name string, parents bool) (Medium, error) {
+func (c *Tree) RestoreMedium(ctx context.Context, id atoll.MediumID, name string, parents bool) (Medium, error) {
 	if err := ValidateName(name); err != nil {
 		return Medium{}, err
 	}
@@ -134,7 +134,7 @@ func (c *Catalog) RestoreMedium(ctx context.Context, id atoll.MediumID, name str
 
 // PurgeMedium has a medium in the trash deleted for good; the controller does
 // the rest. ErrNotExist when it is not there; ErrLocked.
-func (c *Catalog) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, error) {
+func (c *Tree) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, error) {
 	if err := c.State().Reconciled(); err != nil { // The medium may have left the trash since the backup.
 		return Medium{}, fmt.Errorf("purge medium %v: %w", id, err)
 	}
@@ -146,14 +146,14 @@ func (c *Catalog) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, e
 }
 
 // leaveTrash changes the record of a medium in the trash and takes it out.
-func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string, change func(*Medium, string, *Txn) error) (Medium, error) {
+func (c *Tree) leaveTrash(ctx context.Context, id atoll.MediumID, verb string, change func(*Medium, string, *Txn) error) (Medium, error) {
 	ctx, done, err := c.begin(ctx)
 	if err != nil {
 		return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
 	}
 	defer done()
 	m, err := retryRacesFor(func() (Medium, error) {
-		m, kv, err := c.medium(ctx, id)
+		m, kv, err := c.media.medium(ctx, id)
 		if err == nil && m.State != MediumTrashed {
 			err = fmt.Errorf("it is not in the trash: %w", atoll.ErrNotExist)
 		}

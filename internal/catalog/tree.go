@@ -76,7 +76,7 @@ type decodedDir struct {
 
 // directory is decodeDir that remembers its last result: a burst of calls in one
 // directory reads the same record again and again.
-func (c *Catalog) directory(kv KeyValue) (*Directory, error) {
+func (c *Tree) directory(kv KeyValue) (*Directory, error) {
 	if last := c.lastDir.Load(); last != nil && last.dir.Rev == kv.Mod && bytes.Equal(last.value, kv.Value) {
 		return new(last.dir), nil
 	}
@@ -94,7 +94,7 @@ func ValidateDirectory(path string) error { return ValidateName(path + "/x") }
 // has it, and its directory stands. With parents, directories that are missing
 // are made first, for owner. ErrExist when the name is taken, ErrNotExist when
 // the directory is missing, ErrInvalid when it is none.
-func (c *Catalog) site(ctx context.Context, name, owner string, parents bool) ([]Cmp, error) {
+func (c *Tree) site(ctx context.Context, name, owner string, parents bool) ([]Cmp, error) {
 	free := []Cmp{{Key: nameKey(name)}, {Key: dirKey(name)}}
 	parent := ParentPath(name)
 	return retryRacesFor(func() ([]Cmp, error) {
@@ -119,7 +119,7 @@ func (c *Catalog) site(ctx context.Context, name, owner string, parents bool) ([
 }
 
 // makeParent makes a directory that has no record, if it is implied or wanted.
-func (c *Catalog) makeParent(ctx context.Context, path, owner string, wanted bool) error {
+func (c *Tree) makeParent(ctx context.Context, path, owner string, wanted bool) error {
 	implied, err := c.occupied(ctx, path)
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (c *Catalog) makeParent(ctx context.Context, path, owner string, wanted boo
 
 // stay takes the mark of a removal from a directory. It returns its revision as it is
 // then, or errRaced when somebody was faster.
-func (c *Catalog) stay(ctx context.Context, kv KeyValue) (int64, error) {
+func (c *Tree) stay(ctx context.Context, kv KeyValue) (int64, error) {
 	d, err := c.directory(kv)
 	if err != nil || !d.Leaving {
 		return kv.Mod, err
@@ -150,7 +150,7 @@ func (c *Catalog) stay(ctx context.Context, kv KeyValue) (int64, error) {
 }
 
 // occupied reports whether anything lies in the directory path.
-func (c *Catalog) occupied(ctx context.Context, path string) (bool, error) {
+func (c *Tree) occupied(ctx context.Context, path string) (bool, error) {
 	res, err := c.query(ctx, Txn{Scan: firstBelow(path)})
 	return anyFound(res), err
 }
@@ -169,7 +169,7 @@ func anyFound(res TxnResult) bool {
 // it too, and one that is there is no error. Else ErrExist when something has
 // the path, ErrNotExist when the directory above is missing, ErrInvalid for a
 // bad path.
-func (c *Catalog) MakeDirectory(ctx context.Context, path, owner string, parents bool) (Directory, error) {
+func (c *Tree) MakeDirectory(ctx context.Context, path, owner string, parents bool) (Directory, error) {
 	if err := ValidateDirectory(path); err != nil {
 		return Directory{}, err
 	}
@@ -192,7 +192,7 @@ func (c *Catalog) MakeDirectory(ctx context.Context, path, owner string, parents
 }
 
 // makeDirectory makes a directory of which it is known whether it is implied.
-func (c *Catalog) makeDirectory(ctx context.Context, path, owner string, parents, implied bool) (Directory, error) {
+func (c *Tree) makeDirectory(ctx context.Context, path, owner string, parents, implied bool) (Directory, error) {
 	number, err := c.number(ctx)
 	if err != nil {
 		return Directory{}, err
@@ -222,7 +222,7 @@ func (c *Catalog) makeDirectory(ctx context.Context, path, owner string, parents
 
 // above is site for a directory that is implied: those above it are, too, or
 // have a record.
-func (c *Catalog) above(ctx context.Context, path string) ([]Cmp, error) {
+func (c *Tree) above(ctx context.Context, path string) ([]Cmp, error) {
 	cmps := []Cmp{{Key: nameKey(path)}, {Key: dirKey(path)}}
 	got, err := c.read(ctx, nameKey(path), dirKey(path))
 	if err == nil && (got[0].Mod != 0 || got[1].Mod != 0) {
@@ -233,7 +233,7 @@ func (c *Catalog) above(ctx context.Context, path string) ([]Cmp, error) {
 
 // RemoveDirectory removes an empty directory. ErrBusy when something lies in it,
 // ErrNotExist, ErrInvalid for what is no directory.
-func (c *Catalog) RemoveDirectory(ctx context.Context, path string) error {
+func (c *Tree) RemoveDirectory(ctx context.Context, path string) error {
 	if err := ValidateDirectory(path); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (c *Catalog) RemoveDirectory(ctx context.Context, path string) error {
 // tryRemove marks the directory, looks whether it is empty, and removes it if
 // nobody touched it since the mark: whoever puts something in has the directory's
 // revision as a condition.
-func (c *Catalog) tryRemove(ctx context.Context, path string) error {
+func (c *Tree) tryRemove(ctx context.Context, path string) error {
 	e, err := c.entry(ctx, path)
 	if err != nil {
 		return err
@@ -282,7 +282,7 @@ func (c *Catalog) tryRemove(ctx context.Context, path string) error {
 }
 
 // Entry returns what a path stands for; "" is the root of the tree. ErrNotExist.
-func (c *Catalog) Entry(ctx context.Context, path string) (Entry, error) {
+func (c *Tree) Entry(ctx context.Context, path string) (Entry, error) {
 	if path != "" {
 		if err := ValidateDirectory(path); err != nil {
 			return Entry{}, err
@@ -297,7 +297,7 @@ func (c *Catalog) Entry(ctx context.Context, path string) (Entry, error) {
 	return e, nil
 }
 
-func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
+func (c *Tree) entry(ctx context.Context, path string) (Entry, error) {
 	if path == "" {
 		return Entry{Dir: impliedDir("")}, nil
 	}
@@ -311,7 +311,7 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 			d, err := c.directory(got[1])
 			return Entry{Path: path, Dir: d}, err
 		case got[0].Mod != 0:
-			media, err := c.records(ctx, got[:1])
+			media, err := c.media.records(ctx, got[:1])
 			if err != nil {
 				return Entry{}, err
 			}
@@ -332,7 +332,7 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 }
 
 // SetDirectoryOwner gives a directory to another user. ErrNotExist.
-func (c *Catalog) SetDirectoryOwner(ctx context.Context, path, owner string) (Directory, error) {
+func (c *Tree) SetDirectoryOwner(ctx context.Context, path, owner string) (Directory, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	d, err := retryRacesFor(func() (Directory, error) {
@@ -364,7 +364,7 @@ type RenameOptions struct {
 // returns its record and that of the medium which was replaced, if any. ErrBusy
 // when that one is in use, ErrConflict when m was changed since, else as
 // CreateMedium and MakeDirectory.
-func (c *Catalog) RenameMedium(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, error) {
+func (c *Tree) RenameMedium(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, error) {
 	if err := ValidateName(to); err != nil {
 		return Medium{}, nil, err
 	}
@@ -384,8 +384,8 @@ func (c *Catalog) RenameMedium(ctx context.Context, m Medium, to string, o Renam
 	return out, old, nil
 }
 
-func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, error) {
-	have, kv, err := c.medium(ctx, m.ID)
+func (c *Tree) tryRename(ctx context.Context, m Medium, to string, o RenameOptions) (Medium, *Medium, error) {
+	have, kv, err := c.media.medium(ctx, m.ID)
 	switch {
 	case err != nil:
 		return m, nil, err
@@ -424,7 +424,7 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 
 // replaced adds to a transaction what puts the medium of a name into the trash, to make
 // room for another one.
-func (c *Catalog) replaced(ctx context.Context, w string, refs *references, name string, by atoll.MediumID, note Trash, t *Txn) ([]Cmp, *Medium, error) {
+func (c *Tree) replaced(ctx context.Context, w string, refs *references, name string, by atoll.MediumID, note Trash, t *Txn) ([]Cmp, *Medium, error) {
 	e, err := c.entry(ctx, name)
 	if err != nil {
 		return nil, nil, err

@@ -189,7 +189,7 @@ func renames(t *testing.T, p pair, m Medium) {
 	_, _, err = p.b.RenameMedium(p.ctx, m, "other", RenameOptions{})
 	wantErr(t, err, atoll.ErrConflict)
 	// Another process was quicker to give it the name, after this one had looked.
-	_, _, err = p.a.replaced(p.ctx, p.a.mark(), &references{c: p.a}, moved.Name, moved.ID, Trash{}, &Txn{})
+	_, _, err = p.a.replaced(p.ctx, p.a.mark(), &references{c: p.a.Tree}, moved.Name, moved.ID, Trash{}, &Txn{})
 	wantErr(t, err, atoll.ErrConflict)
 	_, err = p.b.MediumByName(p.ctx, "x/y/v")
 	wantErr(t, err, atoll.ErrNotExist)

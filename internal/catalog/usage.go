@@ -101,7 +101,7 @@ func (c *Catalog) VersionBytes(ctx context.Context) (sum int64, err error) {
 }
 
 // hand lists the writes by which a medium's usage goes over to another user.
-func (c *Catalog) hand(ctx context.Context, w string, id atoll.MediumID, from, to string) ([]Op, error) {
+func (c *Tree) hand(ctx context.Context, w string, id atoll.MediumID, from, to string) ([]Op, error) {
 	old := usageKey(from, id)
 	var u Usage
 	rev, err := c.readOptional(ctx, old, &u)

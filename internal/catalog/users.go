@@ -58,7 +58,7 @@ const (
 // HashPassword returns what is kept of a password:
 //
 //	$argon2id$v=19$m=19456,t=2,p=1$<salt>$<hash>
-func (c *Catalog) HashPassword(password string) (string, error) {
+func (c *UserRecords) HashPassword(password string) (string, error) {
 	if password == "" || len(password) > maxSecret {
 		return "", fmt.Errorf("password of %d bytes: want 1 to %d: %w", len(password), maxSecret, atoll.ErrInvalid)
 	}
@@ -117,14 +117,14 @@ func decodeUser(kv KeyValue) (User, error) {
 
 // UpdateUser replaces a user's record that was read at u.Rev. ErrConflict when
 // it was changed since.
-func (c *Catalog) UpdateUser(ctx context.Context, u User) (User, error) {
+func (c *UserRecords) UpdateUser(ctx context.Context, u User) (User, error) {
 	if u.Name == Root && !u.Admin {
 		return User{}, fmt.Errorf("root is always an administrator: %w", atoll.ErrInvalid)
 	}
 	return c.putUser(ctx, u)
 }
 
-func (c *Catalog) putUser(ctx context.Context, u User) (User, error) {
+func (c *UserRecords) putUser(ctx context.Context, u User) (User, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	res, err := c.putAt(ctx, userKey(u.Name), u.Rev, u)
@@ -140,7 +140,7 @@ func (c *Catalog) putUser(ctx context.Context, u User) (User, error) {
 
 // User returns a user's record; ErrNotExist. That of root with Rev 0 is not
 // recorded.
-func (c *Catalog) User(ctx context.Context, name string) (User, error) {
+func (c *UserRecords) User(ctx context.Context, name string) (User, error) {
 	if err := CheckUserName(name); err != nil {
 		return User{}, err
 	}
@@ -164,7 +164,7 @@ func (c *Catalog) User(ctx context.Context, name string) (User, error) {
 }
 
 // Users returns all users, in the order of their names.
-func (c *Catalog) Users(ctx context.Context) ([]User, error) {
+func (c *UserRecords) Users(ctx context.Context) ([]User, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	kvs, _, err := c.scan(ctx, userPrefix, "", 0)
@@ -205,7 +205,7 @@ func (c *Catalog) Users(ctx context.Context) ([]User, error) {
 
 // RemoveUser removes a user's record. What it owns stays as it is, and keeps the name from CreateUser. ErrNotExist;
 // ErrInvalid for root.
-func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
+func (c *UserRecords) RemoveUser(ctx context.Context, name string) error {
 	if name == Root {
 		return fmt.Errorf("remove user root: it is always there: %w", atoll.ErrInvalid)
 	}
