@@ -70,7 +70,7 @@ func (a *App) volumeBench() *cobra.Command {
 			return client.Usagef("unknown pattern %q; want read, write, randread or randwrite", o.pattern)
 		}
 		if strings.Contains(o.pattern, "write") && !yes {
-			if ok, err := a.confirm("overwrite the data of volume %s?", args[0]); err != nil || !ok {
+			if err := a.Confirm("overwrite the data of volume %s?", args[0]); err != nil {
 				return err
 			}
 		}

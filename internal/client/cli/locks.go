@@ -44,7 +44,7 @@ shortened or lifted.`
 		if err != nil {
 			return err
 		}
-		if ok, err := a.confirmLock(time.Until(end), yes, fmt.Sprintf("%s until %s", s, moment(end))); err != nil || !ok {
+		if err := a.confirmLock(time.Until(end), yes, fmt.Sprintf("%s until %s", s, moment(end))); err != nil {
 			return err
 		}
 		return a.Call(cmd, func(ctx context.Context, c *api.Client) error { return a.lock(ctx, c, s, end) })
@@ -60,11 +60,11 @@ func parseLockEnd(text string, now time.Time) (time.Time, error) {
 }
 
 // confirmLock asks before a long lock, if there is a terminal to ask at.
-func (a *App) confirmLock(length time.Duration, yes bool, what string) (bool, error) {
+func (a *App) confirmLock(length time.Duration, yes bool, what string) error {
 	if yes || length <= longLock || !client.IsTerminal(a.Err) {
-		return true, nil
+		return nil
 	}
-	return a.confirm("lock %s? Nobody can undo that.", what)
+	return a.Confirm("lock %s? Nobody can undo that.", what)
 }
 
 func (a *App) lock(ctx context.Context, c *api.Client, s Spec, end time.Time) error {

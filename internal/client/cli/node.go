@@ -67,8 +67,7 @@ active again.`,
 			if err != nil {
 				return fmt.Errorf("directory %q: %v: %w", args[1], err, atoll.ErrInvalid)
 			}
-			proceed, err := a.reviewReplacement(cmd, id, path, yes)
-			if err != nil || !proceed {
+			if err := a.reviewReplacement(cmd, id, path, yes); err != nil {
 				return err
 			}
 			heir, err := a.addReplacement(cmd, id, path, class)
@@ -153,26 +152,26 @@ func (a *App) setNode(cmd *cobra.Command, id, state, heir string, remove bool) (
 	return n, err
 }
 
-// reviewReplacement prints the server's warnings about a replacement, and reports whether to go on.
-func (a *App) reviewReplacement(cmd *cobra.Command, id uint32, path string, yes bool) (bool, error) {
+// reviewReplacement prints the server's warnings about a replacement, and asks at a terminal whether to go on.
+func (a *App) reviewReplacement(cmd *cobra.Command, id uint32, path string, yes bool) error {
 	var r *atollv1.ListReplacementWarningsResponse
 	err := a.Call(cmd, func(ctx context.Context, c *api.Client) (err error) {
 		r, err = c.Cluster.ListReplacementWarnings(ctx, &atollv1.ListReplacementWarningsRequest{Id: id, Path: path})
 		return err
 	})
 	if errors.Is(err, atoll.ErrNotExist) { // addReplacement refuses it with a hint.
-		return true, nil
+		return nil
 	}
 	if err != nil {
-		return false, err
+		return err
 	}
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(a.Err, "warning: %s\n", client.Printable(warning))
 	}
 	if len(r.Warnings) == 0 || yes || !a.Interactive() {
-		return true, nil
+		return nil
 	}
-	return a.confirm("replace node %d anyway?", id)
+	return a.Confirm("replace node %d anyway?", id)
 }
 
 // addReplacement adds the disk that is to replace a node, unless an earlier attempt has, and returns its node.

@@ -39,8 +39,7 @@ comes back.`,
 				}
 			}
 			if lost && !yes {
-				ok, err := a.confirm("give up the data of %s?", a.nodeName(cmd, id))
-				if err != nil || !ok {
+				if err := a.Confirm("give up the data of %s?", a.nodeName(cmd, id)); err != nil {
 					return err
 				}
 			}

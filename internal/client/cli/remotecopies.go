@@ -309,7 +309,7 @@ In a bucket with Object Lock, the data stay until their locks end.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.Remote, q.Copies = args[0], volumeNames(args[1:])
 			if q.DryRun || !yes {
-				if ok, err := a.previewForget(cmd, q); err != nil || !ok {
+				if err := a.previewForget(cmd, q); err != nil || q.DryRun {
 					return err
 				}
 			}
@@ -330,8 +330,8 @@ In a bucket with Object Lock, the data stay until their locks end.`,
 }
 
 // previewForget lists what a request would delete, or asks whether it should.
-func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (proceed bool, err error) {
-	err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) error {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		r, err := c.Remotes.PruneRemote(ctx, &atollv1.PruneRemoteRequest{Remote: q.Remote, Copies: q.Copies, DryRun: true})
 		if err != nil {
 			return err
@@ -343,10 +343,8 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 				}
 			})
 		}
-		proceed, err = a.confirm("permanently delete %s from %s?", api.Counted(len(r.Notes), "copy", "copies"), q.Remote)
-		return err
+		return a.Confirm("permanently delete %s from %s?", api.Counted(len(r.Notes), "copy", "copies"), q.Remote)
 	})
-	return proceed, err
 }
 
 func (a *App) remotePrune() *cobra.Command {

@@ -94,7 +94,7 @@ drops the rule's lock, and before it locks for over a year.`,
 				q.KeepDeleted = durationpb.New(d)
 			}
 			if cmd.Flags().Changed("lock") {
-				if ok, err := a.askRuleLock(q, lock, flags); err != nil || !ok {
+				if err := a.askRuleLock(q, lock, flags); err != nil {
 					return err
 				}
 			}
@@ -113,11 +113,11 @@ drops the rule's lock, and before it locks for over a year.`,
 	return cmd
 }
 
-// askRuleLock puts the length of a rule's locks into q, and reports whether to go on.
-func (a *App) askRuleLock(q *atollv1.SetRemoteRuleRequest, text string, flags retentionFlags) (bool, error) {
+// askRuleLock puts the length of a rule's locks into q, and asks before a long one.
+func (a *App) askRuleLock(q *atollv1.SetRemoteRuleRequest, text string, flags retentionFlags) error {
 	length, err := atoll.ParseDuration(text)
 	if err != nil || length <= 0 {
-		return false, client.Usagef("--lock %q: want a positive time, such as 30d", text)
+		return client.Usagef("--lock %q: want a positive time, such as 30d", text)
 	}
 	q.Lock = durationpb.New(length)
 	longest := max(length, length+length/2) // The sum may overflow.

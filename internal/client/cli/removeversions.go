@@ -34,7 +34,7 @@ func (a *App) removeVersions(cmd *cobra.Command, args []string, all, dry, yes bo
 		specs[i] = s
 	}
 	if all && !dry && !yes {
-		if ok, err := a.confirm("delete all unprotected versions of %s?", strings.Join(args, ", ")); err != nil || !ok {
+		if err := a.Confirm("delete all unprotected versions of %s?", strings.Join(args, ", ")); err != nil {
 			return err
 		}
 	}

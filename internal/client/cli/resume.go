@@ -72,7 +72,7 @@ func (a *App) resume(ctx context.Context, c *api.Client, dryRun, accessOnly, yes
 	}
 	list(a.Err, "will delete", maxExpiringShown)
 	if !yes && (r.AccessPaused && len(r.Access) > 0 || deletes && len(r.Due)+len(r.Unchecked)+len(mediumProblems(r)) > 0) {
-		if ok, err := a.confirm("resume %s?", what); err != nil || !ok {
+		if err := a.Confirm("resume %s?", what); err != nil {
 			return err
 		}
 	}

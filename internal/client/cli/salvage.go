@@ -29,7 +29,7 @@ func (a *App) salvage(cmd *cobra.Command, name string, dryRun, yes bool) error {
 				return a.Show(r, func() { printSalvage(a.Out, name+" would lose", r) })
 			}
 			printSalvage(a.Err, name+" would lose", r)
-			if ok, err := a.confirm("salvage %s?", name); err != nil || !ok {
+			if err := a.Confirm("salvage %s?", name); err != nil {
 				return err
 			}
 		}

@@ -42,7 +42,7 @@ does not count. Both stay set until you change them or remove the schedule.`,
 				if err != nil {
 					return client.UsageError{Err: err}
 				}
-				if ok, err := a.confirmLock(length, yes, "each new version for "+lockLength(length)); err != nil || !ok {
+				if err := a.confirmLock(length, yes, "each new version for "+lockLength(length)); err != nil {
 					return err
 				}
 				req.Lock = durationpb.New(length)

@@ -236,8 +236,7 @@ func (a *App) trashRemove() *cobra.Command {
 						return err
 					}
 					if !yes {
-						ok, err := a.confirm("permanently delete %s %s, removed %s?", kindOf(e.Kind).name, e.Path, moment(e.Removed.AsTime()))
-						if err != nil || !ok {
+						if err := a.Confirm("permanently delete %s %s, removed %s?", kindOf(e.Kind).name, e.Path, moment(e.Removed.AsTime())); err != nil {
 							return err
 						}
 					}
@@ -294,8 +293,7 @@ func (a *App) trashPurge() *cobra.Command {
 				req.ExpiredBefore = nil
 			}
 			if (all || before != "") && !yes {
-				ok, err := a.confirm("permanently delete media in the trash?")
-				if err != nil || !ok {
+				if err := a.Confirm("permanently delete media in the trash?"); err != nil {
 					return err
 				}
 			}

@@ -66,8 +66,7 @@ func (a *App) discardSegments(cmd *cobra.Command, u unclaimedFlags) error {
 		return client.Usagef("--discard deletes the segments permanently: pass --yes to confirm")
 	}
 	if !u.yes {
-		ok, err := a.confirm("permanently delete the unclaimed segments of medium %s?", u.discard)
-		if err != nil || !ok {
+		if err := a.Confirm("permanently delete the unclaimed segments of medium %s?", u.discard); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ gives up the later ones, and lists what is lost.`,
 				return client.Usagef("--dry-run needs --salvage")
 			}
 			if !yes {
-				if ok, err := a.confirm("open volume %s from the remaining replica, which may lack the last writes?", args[0]); err != nil || !ok {
+				if err := a.Confirm("open volume %s from the remaining replica, which may lack the last writes?", args[0]); err != nil {
 					return err
 				}
 			}
@@ -354,8 +354,7 @@ command would delete another version.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				for _, name := range args {
 					if now && !dry && !yes {
-						ok, err := a.confirm("permanently delete %s and its data?", name)
-						if err != nil || !ok {
+						if err := a.Confirm("permanently delete %s and its data?", name); err != nil {
 							return err
 						}
 					}
@@ -397,14 +396,6 @@ func (a *App) removed(req *atollv1.DeleteVolumeRequest, r *atollv1.DeleteVolumeR
 		return
 	}
 	fmt.Fprintf(a.Out, "%s %s%s\n", verb, req.Name, room)
-}
-
-// confirm asks on the terminal; without one it refuses.
-func (a *App) confirm(format string, args ...any) (bool, error) {
-	if !client.IsTerminal(a.Err) {
-		return false, client.Usagef("%s: pass --yes to confirm, or -n for a dry run", fmt.Sprintf(format, args...))
-	}
-	return a.Ask(fmt.Sprintf(format, args...)), nil
 }
 
 // DidYouMean adds the nearest name of a medium, or of a version of one that

@@ -35,7 +35,19 @@ func (a *App) ConfirmLoss(loss *api.Loss, yes bool) error {
 		return api.WithHint(Usagef("this would %s", text), "pass --yes to confirm")
 	}
 	fmt.Fprintf(a.Err, "this would %s\n", text)
-	if !a.Ask("go on?") {
+	return a.Confirm("go on?")
+}
+
+// Confirm asks a question on the terminal, and returns nil if the answer is yes. After any other answer, the error
+// ends the command silently. Without a terminal it is one of usage.
+func (a *App) Confirm(format string, args ...any) error {
+	question := fmt.Sprintf(format, args...)
+	if !IsTerminal(a.Err) {
+		return Usagef("%s: pass --yes to confirm, or -n for a dry run", question)
+	}
+	fmt.Fprintf(a.Err, "%s [y/N] ", question)
+	var answer string
+	if _, err := fmt.Fscanln(a.In, &answer); err != nil || !strings.EqualFold(answer, "y") && !strings.EqualFold(answer, "yes") {
 		return ExitStatus(ExitOK)
 	}
 	return nil
@@ -45,14 +57,4 @@ func (a *App) ConfirmLoss(loss *api.Loss, yes bool) error {
 func (a *App) Interactive() bool {
 	in, isFile := a.In.(io.Writer)
 	return isFile && IsTerminal(in) && IsTerminal(a.Err)
-}
-
-// Ask prints a question, and reports whether the answer is yes.
-func (a *App) Ask(question string) bool {
-	fmt.Fprintf(a.Err, "%s [y/N] ", question)
-	var answer string
-	if _, err := fmt.Fscanln(a.In, &answer); err != nil {
-		return false
-	}
-	return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes")
 }
