@@ -18,9 +18,7 @@ import (
 // App is one run of the command line. The native commands are its methods.
 type App struct {
 	client.App
-	Build       Build
-	nodeMount   bool // see ServeNodeMount
-	nodeTimeout time.Duration
+	Build Build
 
 	// completeTime replaces defaultCompleteTime if it is not zero.
 	completeTime time.Duration

@@ -189,7 +189,7 @@ func (a *App) Attach(cmd *cobra.Command, volume string, o AttachOptions) error {
 		err = a.formatIfBlank(cmd.Context(), v, at.Device, o.mkfs)
 	}
 	if err == nil {
-		err = a.mountOn(cmd.Context(), &at, o)
+		err = mountOn(cmd.Context(), &at, o)
 	}
 	if err != nil {
 		return errors.Join(err, Detach(at))
@@ -323,7 +323,7 @@ func helperError(log string, ended error) error {
 }
 
 // mountOn mounts the device's file system if the options say so.
-func (a *App) mountOn(ctx context.Context, at *Attachment, o AttachOptions) error {
+func mountOn(ctx context.Context, at *Attachment, o AttachOptions) error {
 	if o.mount == "" {
 		return nil
 	}
@@ -334,15 +334,15 @@ func (a *App) mountOn(ctx context.Context, at *Attachment, o AttachOptions) erro
 	if err != nil {
 		return err
 	}
-	if err := a.Command(ctx, "mount", append(args, at.Device, o.mount)...); err != nil {
+	if err := RunProgram(ctx, "mount", append(args, at.Device, o.mount)...); err != nil {
 		return err
 	}
 	at.Mount = o.mount
 	return writeAttachment(*at)
 }
 
-// Command runs a program and shows its output only when it fails.
-func (a *App) Command(ctx context.Context, name string, args ...string) error {
+// RunProgram runs a program and shows its output only when it fails.
+func RunProgram(ctx context.Context, name string, args ...string) error {
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%s is not installed: %w", name, atoll.ErrUnsupported)
@@ -378,7 +378,7 @@ func (a *App) volumeDetach() *cobra.Command {
 				defer StopWaiting(at)()
 			}
 			if at.Mount != "" {
-				if err := a.Command(cmd.Context(), "umount", at.Mount); err != nil && mayBeMounted(at.Mount) {
+				if err := RunProgram(cmd.Context(), "umount", at.Mount); err != nil && mayBeMounted(at.Mount) {
 					return fmt.Errorf("%w; close what uses %s first: %w", err, at.Mount, atoll.ErrBusy)
 				}
 			}

@@ -22,65 +22,80 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/attach"
+	"github.com/atollstore/atoll/internal/client/cli/client"
 	"github.com/atollstore/atoll/internal/gateway/blockdev"
 )
 
 // stopWaitingSignal makes a helper whose volume is unreachable or full fail its requests.
 const stopWaitingSignal = syscall.SIGUSR1
 
-// serveAttachment runs the helper process, which serves the device until it gets a signal.
+// deviceHelper is the process that serves one volume as a block device of this machine.
+type deviceHelper struct {
+	*client.App
+	volume string // It is NAME or NAME@VERSION.
+	o      AttachOptions
+	log    *slog.Logger
+}
+
+// serveAttachment makes this process the helper of a volume.
 func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions) error {
+	h := &deviceHelper{App: &a.App, volume: volume, o: o, log: slog.New(slog.NewTextHandler(a.Err, nil))}
+	return h.run(cmd.Context())
+}
+
+// run serves the device until the process gets a signal.
+func (h *deviceHelper) run(ctx context.Context) error {
 	// A detach of a busy device must not end the helper, so the signals of the
 	// process are not used as a context here.
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	defer signal.Stop(signals)
-	if err := requireDetached(volume); err != nil {
+	if err := requireDetached(h.volume); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(AttachDir(), 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", AttachDir(), err)
 	}
-	link, err := prepareLink(o.link)
+	link, err := prepareLink(h.o.link)
 	if err != nil {
 		return err
 	}
 	blockdev.MarkIOFlusher()
-	a.RememberServers()
-	c, err := a.Dial()
+	h.RememberServers()
+	c, err := h.Dial()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), a.Timeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.Timeout)
 	defer cancel()
-	v, err := a.openAttachment(ctx, c, volume, o)
+	v, err := h.open(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer onSignal(stopWaitingSignal, v.StopWaiting)()
 	var dev localDevice
 	disk := attach.Disk(v)
-	if o.replayJournal && v.ReadOnly() {
-		disk, err = a.withJournalReplayed(ctx, v, o)
+	if h.o.replayJournal && v.ReadOnly() {
+		disk, err = withJournalReplayed(ctx, v, h.o)
 	}
 	if err == nil {
-		dev, err = makeDevice(ctx, disk, o)
+		dev, err = makeDevice(ctx, disk, h.o)
 	}
 	if err != nil {
 		return errors.Join(err, v.Close())
 	}
-	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, Link: link, PID: os.Getpid(),
-		ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive, Warnings: dev.warnings}
-	defer os.Remove(AttachFile(volume))
-	if err := errors.Join(a.serveDevice(at, dev, v, signals), removeLink(at), v.Close()); err != nil {
+	at := Attachment{Volume: h.volume, Device: dev.path, Way: dev.way, Link: link, PID: os.Getpid(),
+		ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: h.o.Exclusive, Warnings: dev.warnings}
+	defer os.Remove(AttachFile(h.volume))
+	if err := errors.Join(h.serveDevice(at, dev, v, signals), removeLink(at), v.Close()); err != nil {
 		return err
 	}
-	return RemoveIfThere(attachLog(volume))
+	return RemoveIfThere(attachLog(h.volume))
 }
 
 // serveDevice announces the device and returns when it is gone.
-func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, signals <-chan os.Signal) error {
+func (h *deviceHelper) serveDevice(at Attachment, dev localDevice, v *attach.Volume, signals <-chan os.Signal) error {
 	b, err := json.Marshal(at)
 	if err == nil {
 		err = writeAttachment(at)
@@ -91,15 +106,14 @@ func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, sign
 	if err != nil {
 		return errors.Join(err, dev.detach())
 	}
-	fmt.Fprintln(a.Out, string(b))
-	log := a.helperLog()
+	fmt.Fprintln(h.Out, string(b))
 	for {
 		select {
 		case <-dev.done:
 			return fmt.Errorf("%s of volume %s has stopped: %w", dev.path, at.Volume, dev.detach())
 		case <-v.Resized():
 			if err := dev.resize(v.Size()); err != nil {
-				log.Warn("device not resized", "err", err)
+				h.log.Warn("device not resized", "err", err)
 			}
 		case <-signals:
 			err := dev.detach()
@@ -109,12 +123,10 @@ func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, sign
 			if dev.released != nil && dev.released() {
 				err = errors.Join(err, removeLink(at))
 			}
-			log.Warn("device not detached", "err", err)
+			h.log.Warn("device not detached", "err", err)
 		}
 	}
 }
-
-func (a *App) helperLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.Err, nil)) }
 
 // onSignal calls fn for each such signal until stop is called.
 func onSignal(sig os.Signal, fn func()) (stop func()) {
@@ -133,18 +145,18 @@ func onSignal(sig os.Signal, fn func()) (stop func()) {
 	}
 }
 
-// openAttachment connects to NAME or NAME@VERSION. A version is kept by its number, because
+// open connects to NAME or NAME@VERSION. A version is kept by its number, because
 // its name may move to another.
-func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, o AttachOptions) (*attach.Volume, error) {
-	s, err := ParseSpec(volume)
+func (h *deviceHelper) open(ctx context.Context, c *api.Client) (*attach.Volume, error) {
+	s, err := ParseSpec(h.volume)
 	if err != nil {
 		return nil, err
 	}
 	r, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: s.Name, Open: true})
 	if err != nil {
-		return nil, a.DidYouMean(ctx, c, s.Name, err)
+		return nil, DidYouMean(ctx, c, s.Name, err)
 	}
-	if o.mediumID != "" && r.Id != o.mediumID {
+	if h.o.mediumID != "" && r.Id != h.o.mediumID {
 		return nil, fmt.Errorf("volume %s was replaced by another of that name: %w", s.Name, atoll.ErrConflict)
 	}
 	host, err := os.Hostname()
@@ -152,11 +164,11 @@ func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, 
 		return nil, fmt.Errorf("find this machine's name: %w", err)
 	}
 	options := attach.Options{
-		API: c, Volume: r, ReadOnly: o.ReadOnly, Exclusive: o.Exclusive, Force: o.Force,
-		Host: cmp.Or(o.host, host), Slot: cmp.Or(o.slot, attachSlot()), Timeout: o.IOTimeout, WaitForSpace: o.awaitSpace, Log: a.helperLog(),
+		API: c, Volume: r, ReadOnly: h.o.ReadOnly, Exclusive: h.o.Exclusive, Force: h.o.Force,
+		Host: cmp.Or(h.o.host, host), Slot: cmp.Or(h.o.slot, attachSlot()), Timeout: h.o.IOTimeout, WaitForSpace: h.o.awaitSpace, Log: h.log,
 	}
-	if o.host != "" { // A CSI helper's credential is in regular files, which the plugin renews.
-		options.Redial = a.Dial
+	if h.o.host != "" { // A CSI helper's credential is in regular files, which the plugin renews.
+		options.Redial = h.Dial
 	}
 	if s.Version != "" && s.Version != versionCur {
 		list, err := (&Image{C: c, Name: s.Name}).List(ctx)

@@ -94,7 +94,7 @@ func (a *App) setBucket(cmd *cobra.Command, name, value, done string) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		e, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: name})
 		if err != nil {
-			return a.DidYouMean(ctx, c, name, err)
+			return DidYouMean(ctx, c, name, err)
 		}
 		if e.Kind != kindFS.word {
 			return fmt.Errorf("%q is not a file system, so it cannot be a bucket: %w", name, atoll.ErrInvalid)

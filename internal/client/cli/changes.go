@@ -54,7 +54,7 @@ devices have ranges of 4 KiB blocks, which now hold "data" or read as "zero".`,
 				default:
 					err = a.printDiff(ctx, c, &atollv1.DiffRequest{Name: later.String(), From: from.Version})
 				}
-				return a.DidYouMean(ctx, c, from.String(), err)
+				return DidYouMean(ctx, c, from.String(), err)
 			})
 		},
 	}

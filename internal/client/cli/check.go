@@ -38,7 +38,7 @@ nodes did not respond, or a repair has to wait.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := a.checkMedium(ctx, c, args[0], &atollv1.CheckVolumeRequest{Name: volumeName(args[0]), ReadAll: full})
 				if err != nil {
-					return a.DidYouMean(ctx, c, args[0], err)
+					return DidYouMean(ctx, c, args[0], err)
 				}
 				return a.printCheck(args[0], full, r)
 			})
@@ -223,7 +223,7 @@ func (s *checkSum) online(ctx context.Context, c *api.Client, names []string) er
 		if ctx.Err() != nil {
 			return s.interrupted(ctx, len(names), err)
 		}
-		s.add(name, r, s.a.DidYouMean(ctx, c, name, err))
+		s.add(name, r, DidYouMean(ctx, c, name, err))
 	}
 	return nil
 }

@@ -72,27 +72,41 @@ func clientLog(dir string) string {
 	return filepath.Join(AttachDir(), "mount"+strings.ReplaceAll(dir, "/", "%")+".log")
 }
 
-// serveMount is the process: it keeps the mount there until somebody unmounts it, or a
-// signal. While the server is away programs wait or get errors, and do not write to the
-// directory below.
+// mountRelay is the process that carries the requests of one mount to a server.
+type mountRelay struct {
+	*client.App
+	req *atollv1.MountRequest
+
+	// forNode is set for a mount of the CSI driver, whose programs wait for a server for nodeTimeout.
+	forNode     bool
+	nodeTimeout time.Duration
+}
+
+// serveMount makes this process the relay of a mount.
 func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
+	return (&mountRelay{App: &a.App, req: req}).run(ctx)
+}
+
+// run keeps the mount there until somebody unmounts it, or a signal comes. While the server is away,
+// programs wait or get errors, and do not write to the directory below.
+func (r *mountRelay) run(ctx context.Context) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	defer signal.Stop(signals)
 	ctx = context.WithoutCancel(ctx)
-	a.RememberServers()
+	r.RememberServers()
 	var connected atomic.Pointer[fuse.Mount] // It is nil while the mount connects.
 	ctx = failover.Resumable(ctx, func() bool {
 		m := connected.Load()
 		return m == nil || m.Journaled()
 	})
-	now, err := a.relay(ctx, req, nil)
+	now, err := r.mount(ctx, nil)
 	if err != nil {
 		return err
 	}
-	text, err := json.Marshal(&atollv1.MountInfo{Name: req.Name, Path: req.Path, Dir: req.Dir, ReadOnly: req.ReadOnly, State: "mounted"})
+	text, err := json.Marshal(&atollv1.MountInfo{Name: r.req.Name, Path: r.req.Path, Dir: r.req.Dir, ReadOnly: r.req.ReadOnly, State: "mounted"})
 	if err == nil {
-		_, err = fmt.Fprintln(a.Out, string(text))
+		_, err = fmt.Fprintln(r.Out, string(text))
 	}
 	if err = errors.Join(err, os.Chdir("/")); err != nil { // so that it keeps no other mount
 		return errors.Join(err, now.Abort())
@@ -101,27 +115,27 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 		connected.Store(now)
 		select {
 		case <-now.Done():
-			return RemoveIfThere(clientLog(req.Dir))
+			return RemoveIfThere(clientLog(r.req.Dir))
 		case <-signals:
 			if err := now.Unmount(false); err != nil {
-				fmt.Fprintln(a.Err, err)
+				fmt.Fprintln(r.Err, err)
 			}
 			continue
 		case <-now.Lost():
 		}
 		connected.Store(nil)
 		if paused, err := now.Pause(); err == nil {
-			resumed, err := a.resumeMount(ctx, req, paused, signals)
+			resumed, err := r.resume(ctx, paused, signals)
 			if err == nil {
 				now = resumed
 				continue
 			}
 			if paused.Cut(); errors.Is(err, context.Canceled) {
-				return fuse.Clear(req.Dir)
+				return fuse.Clear(r.req.Dir)
 			}
-			fmt.Fprintln(a.Err, err)
+			fmt.Fprintln(r.Err, err)
 		}
-		fmt.Fprintf(a.Err, "%s: lost the connection to the server; retrying\n", time.Now().Format(time.RFC3339))
+		fmt.Fprintf(r.Err, "%s: lost the connection to the server; retrying\n", time.Now().Format(time.RFC3339))
 		if err := now.Cut(); err != nil {
 			return err
 		}
@@ -129,14 +143,14 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 		for now = nil; now == nil; {
 			select {
 			case <-signals:
-				return fuse.Clear(req.Dir)
+				return fuse.Clear(r.req.Dir)
 			case <-time.After(redial):
 			}
-			if name, _ := fuse.Found(req.Dir, time.Second); name == "" && uncovered == nil { // unmounted meanwhile
-				return RemoveIfThere(clientLog(req.Dir))
+			if name, _ := fuse.Found(r.req.Dir, time.Second); name == "" && uncovered == nil { // unmounted meanwhile
+				return RemoveIfThere(clientLog(r.req.Dir))
 			}
-			if now, err = a.relay(ctx, req, uncovered); err != nil {
-				fmt.Fprintln(a.Err, err)
+			if now, err = r.mount(ctx, uncovered); err != nil {
+				fmt.Fprintln(r.Err, err)
 				errors.As(err, &uncovered)
 			}
 			if uncovered != nil && errors.Is(err, atoll.ErrNotExist) { // the directory or the file system is gone
@@ -149,28 +163,28 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 // resumeRetry is the time between tries to resume a paused mount.
 const resumeRetry = 200 * time.Millisecond
 
-// resumeMount continues a mount that its server has paused. A signal ends it with context.Canceled.
-func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused *fuse.Paused, signals <-chan os.Signal) (m *fuse.Mount, err error) {
-	if a.nodeMount { // containers would keep a dead mount
-		paused.WaitFor(a.nodeTimeout)
+// resume continues a mount that its server has paused. A signal ends it with context.Canceled.
+func (r *mountRelay) resume(ctx context.Context, paused *fuse.Paused, signals <-chan os.Signal) (m *fuse.Mount, err error) {
+	if r.forNode { // containers would keep a dead mount
+		paused.WaitFor(r.nodeTimeout)
 	}
 	for err = fuse.ErrNotResumable; paused.Resumable(); {
-		err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
-			ctx, cancel := context.WithTimeout(ctx, min(a.Timeout, time.Until(paused.Deadline())))
+		err = r.Work(ctx, func(ctx context.Context, c *api.Client) error {
+			ctx, cancel := context.WithTimeout(ctx, min(r.Timeout, time.Until(paused.Deadline())))
 			defer cancel()
-			conn, _, err := a.dialMount(ctx, c, req)
+			conn, _, err := r.dial(ctx, c)
 			if err == nil {
-				m, err = paused.Relay(conn, fuse.Options{Name: req.Name})
+				m, err = paused.Relay(conn, fuse.Options{Name: r.req.Name})
 			}
 			return err
 		})
 		retry, denied := resumeRetry, errors.Is(err, atoll.ErrDenied)
-		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) || denied && !a.nodeMount {
+		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) || denied && !r.forNode {
 			break
 		} else if denied { // the node's new password may be on its way
 			retry = redial
 		}
-		if !a.nodeMount { // The driver has a timeout of its own.
+		if !r.forNode { // The driver has a timeout of its own.
 			paused.OutwaitOutage(err)
 		}
 		select {
@@ -182,11 +196,11 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 	return m, err
 }
 
-// dialMount asks the server to serve a mount. That is one for all users of the machine if root
+// dial asks the server to serve a mount. That is one for all users of the machine if root
 // makes it with an administrator's credential; otherwise guest is the only user.
-func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.RemoteUser, err error) {
-	address := files.Address(req.Name, req.Path)
-	if a.nodeMount {
+func (r *mountRelay) dial(ctx context.Context, c *api.Client) (conn net.Conn, guest *fuse.RemoteUser, err error) {
+	address := files.Address(r.req.Name, r.req.Path)
+	if r.forNode {
 		conn, err = c.Switch(ctx, address, files.NodeMountProtocol)
 		return conn, nil, err
 	}
@@ -200,37 +214,37 @@ func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRe
 	return conn, guest, err
 }
 
-// relay connects to the server and mounts, in the place of what was cut there.
-func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *fuse.UncoveredError) (m *fuse.Mount, err error) {
-	flags, err := fuse.ParseFlags(req.Flags)
+// mount connects to the server and mounts, in the place of what was cut there.
+func (r *mountRelay) mount(ctx context.Context, uncovered *fuse.UncoveredError) (m *fuse.Mount, err error) {
+	flags, err := fuse.ParseFlags(r.req.Flags)
 	if err != nil {
-		return nil, fmt.Errorf("mount %s: %w", req.Name, err)
+		return nil, fmt.Errorf("mount %s: %w", r.req.Name, err)
 	}
-	if fuse.IsExclusive(req.Flags) {
-		return nil, fmt.Errorf("mount %s: only a server on this machine can make an exclusive mount: %w", req.Name, atoll.ErrUnsupported)
+	if fuse.IsExclusive(r.req.Flags) {
+		return nil, fmt.Errorf("mount %s: only a server on this machine can make an exclusive mount: %w", r.req.Name, atoll.ErrUnsupported)
 	}
-	if fuse.IsPaused(req.Dir) {
-		return nil, api.WithHint(fmt.Errorf("mount on %s: a paused mount is there: %w", req.Dir, atoll.ErrExist), "atoll umount "+req.Dir)
+	if fuse.IsPaused(r.req.Dir) {
+		return nil, api.WithHint(fmt.Errorf("mount on %s: a paused mount is there: %w", r.req.Dir, atoll.ErrExist), "atoll umount "+r.req.Dir)
 	}
-	if name, served := fuse.Found(req.Dir, time.Second); served {
-		return nil, api.WithHint(fmt.Errorf("mount on %s: %s is mounted there: %w", req.Dir, name, atoll.ErrExist), "atoll umount "+req.Dir)
+	if name, served := fuse.Found(r.req.Dir, time.Second); served {
+		return nil, api.WithHint(fmt.Errorf("mount on %s: %s is mounted there: %w", r.req.Dir, name, atoll.ErrExist), "atoll umount "+r.req.Dir)
 	}
-	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	err = r.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 		defer cancel()
-		conn, guest, err := a.dialMount(ctx, c, req)
+		conn, guest, err := r.dial(ctx, c)
 		if err != nil {
 			return err
 		}
-		readOnly := req.ReadOnly || strings.Contains(req.Name, "@")
-		if name, _ := fuse.Found(req.Dir, time.Second); name != "" {
-			reexport := flags & fuse.ReexportFlags // The kernel does not list these.
-			flags, readOnly = fuse.Flags(req.Dir)  // which mount -o remount may have changed
+		readOnly := r.req.ReadOnly || strings.Contains(r.req.Name, "@")
+		if name, _ := fuse.Found(r.req.Dir, time.Second); name != "" {
+			reexport := flags & fuse.ReexportFlags  // The kernel does not list these.
+			flags, readOnly = fuse.Flags(r.req.Dir) // which mount -o remount may have changed
 			flags |= reexport
-		} else if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
-			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
+		} else if st, err := os.Stat(r.req.Dir); err != nil || !st.IsDir() {
+			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", r.req.Dir, atoll.ErrNotExist), "mkdir -p "+r.req.Dir), conn.Close())
 		}
-		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags, RemoteUser: guest, Uncovered: uncovered})
+		m, err = fuse.Relay(conn, r.req.Dir, fuse.Options{Name: r.req.Name, ReadOnly: readOnly, Flags: flags, RemoteUser: guest, Uncovered: uncovered})
 		if err == nil {
 			_ = c.Discover(ctx) // After an error, the connection asks again by itself.
 		}

@@ -46,7 +46,7 @@ long as the clone needs it.
 					v, err = (&Image{C: c, Name: req.Name}).Volume(ctx)
 				}
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.String(), err)
+					return DidYouMean(ctx, c, s.String(), err)
 				}
 				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: clone of %s", v.Name, cmp.Or(v.Parent, s.String()))
@@ -117,7 +117,7 @@ parents, and parents can be deleted.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.Flatten(ctx, &atollv1.FlattenRequest{Name: name})
 				if err != nil {
-					return a.DidYouMean(ctx, c, name, err)
+					return DidYouMean(ctx, c, name, err)
 				}
 				task := r
 				if !background {
@@ -191,7 +191,7 @@ func (a *App) volumeChildren() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ListChildren(ctx, &atollv1.ListChildrenRequest{Name: s.String(), Descendants: deep})
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.String(), err)
+					return DidYouMean(ctx, c, s.String(), err)
 				}
 				return client.ShowList(&a.App, r, r.Children, func() {
 					rows := make([][]string, 0, len(r.Children))
@@ -241,7 +241,7 @@ func (a *App) rename(cmd *cobra.Command, from, to string, replace bool) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: from, To: to, Replace: replace})
 		if err != nil {
-			return a.DidYouMean(ctx, c, from, err)
+			return DidYouMean(ctx, c, from, err)
 		}
 		return a.Show(r, func() { fmt.Fprintf(a.Out, "renamed %s to %s\n", from, r.Path) })
 	})
@@ -275,7 +275,7 @@ all versions. For an instant copy-on-write copy, use "volume clone".`,
 				res, err := CopyImage(ctx, c, s, &req, CopyOptions{history, t, p.Reach})
 				p.End(err)
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.String(), err)
+					return DidYouMean(ctx, c, s.String(), err)
 				}
 				v, err := (&Image{C: c, Name: req.Name}).Volume(ctx)
 				if err != nil {

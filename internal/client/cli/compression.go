@@ -38,7 +38,7 @@ func (a *App) estimateCompression(cmd *cobra.Command, name string, req *atollv1.
 	return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Volumes.EstimateCompression(ctx, &atollv1.EstimateCompressionRequest{Name: volumeName(name)})
 		if err != nil {
-			return a.DidYouMean(ctx, c, name, err)
+			return DidYouMean(ctx, c, name, err)
 		}
 		return a.Show(r, func() {
 			if r.SampledBytes == 0 {

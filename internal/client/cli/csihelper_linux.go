@@ -21,6 +21,5 @@ func (a *App) ServeNodeDevice(cmd *cobra.Command, name, id, node string, ioTimeo
 // not be an administrator's. It prints a line, and returns when the mount is gone. Programs
 // wait for a server for ioTimeout.
 func (a *App) ServeNodeMount(ctx context.Context, req *atollv1.MountRequest, ioTimeout time.Duration) error {
-	a.nodeMount, a.nodeTimeout = true, ioTimeout
-	return a.serveMount(ctx, req)
+	return (&mountRelay{App: &a.App, req: req, forNode: true, nodeTimeout: ioTimeout}).run(ctx)
 }

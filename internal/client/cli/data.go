@@ -71,7 +71,7 @@ also with --overwrite. A raw image has no end mark: a cut looks like its end.`,
 			if err != nil {
 				return err
 			}
-			return a.importFile(cmd, path, want, o, t)
+			return (&importer{a, cmd, o, t}).importFile(path, want)
 		},
 	}
 	t.add(cmd)
@@ -181,11 +181,25 @@ func (a *App) OpenSource(ctx context.Context, path string) (Source, func() error
 	return Source{Reader: f, name: filepath.Base(path), Size: size}, f.Close, nil
 }
 
-// ImportRaw makes a volume of a raw image, or writes it into one.
-func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) (v *atollv1.Volume, res transfer.Result, err error) {
-	req, overwrite := &o.Req, o.overwrite
+// importer is one import of a disk image. If it fails, it removes the volume that it has created.
+type importer struct {
+	*App
+	cmd *cobra.Command
+	o   *ImportOptions
+	t   TransferFlags
+}
+
+// ImportRaw makes a volume of a raw image.
+func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
+	_, _, err := (&importer{a, cmd, o, t}).importRaw(src)
+	return err
+}
+
+// importRaw makes a volume of a raw image, or writes it into one.
+func (im *importer) importRaw(src Source) (v *atollv1.Volume, res transfer.Result, err error) {
+	req, overwrite := &im.o.Req, im.o.overwrite
 	empty := fmt.Errorf("image %s is empty: %w", src.name, atoll.ErrInvalid)
-	if src.Size == 0 && !o.Empty {
+	if src.Size == 0 && !im.o.Empty {
 		return nil, res, empty
 	}
 	fit := src.Size < 0 && req.SizeBytes == 0 // make it as large as what comes
@@ -195,8 +209,8 @@ func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t Tran
 			req.SizeBytes = atoll.MaxVolumeSize
 		}
 	}
-	o.Properties()
-	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+	im.o.Properties()
+	err = im.Call(im.cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Volumes.CreateVolume(ctx, req)
 		if errors.Is(err, atoll.ErrExist) && overwrite {
 			fit = false
@@ -212,33 +226,31 @@ func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t Tran
 	if err != nil {
 		return nil, res, err
 	}
-	write := a.copyIn
+	write := im.copyIn
 	if overwrite {
-		write = func(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags) (transfer.Result, error) {
-			return a.overwrite(ctx, v, src, t, o)
-		}
+		write = im.overwrite
 	}
-	res, err = write(cmd.Context(), v, src, t)
-	if err == nil && res.Bytes == 0 && !o.Empty {
+	res, err = write(im.cmd.Context(), v, src)
+	if err == nil && res.Bytes == 0 && !im.o.Empty {
 		err = empty
 	}
 	if err == nil && fit {
-		err = a.resizeTo(cmd, req.Name, RoundUp(res.Bytes))
+		err = im.resizeTo(RoundUp(res.Bytes))
 	}
 	exact := int64(-1) // to be kept from now on
 	switch {
-	case !overwrite && o.Exact:
+	case !overwrite && im.o.Exact:
 		exact = res.Bytes
 	case overwrite && res.Bytes > ExactSize(v.Properties, v.SizeBytes):
 		exact = v.SizeBytes
 	}
 	if err == nil && exact >= 0 {
-		err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		err = im.Call(im.cmd, func(ctx context.Context, c *api.Client) error {
 			return KeepSize(ctx, c, req.Name, v.Properties, exact)
 		})
 	}
 	if err != nil && !overwrite {
-		err = errors.Join(err, a.undoImport(req.Name))
+		err = errors.Join(err, im.undo())
 	}
 	return v, res, err
 }
@@ -257,12 +269,12 @@ func (o *ImportOptions) Properties() {
 }
 
 // importImage makes a volume with versions.
-func (a *App) importImage(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
-	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		p := a.NewProgress(src.name, max(src.Size, 0))
-		m := &Image{C: c, Name: o.Req.Name, Conns: t.Conns}
-		res, err := transfer.ImportImage(ctx, &Maker{m, &o.Req}, src.Reader, transfer.ImportOptions{
-			Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Override: o.Layout})
+func (im *importer) importImage(src Source) error {
+	return im.Work(im.cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		p := im.NewProgress(src.name, max(src.Size, 0))
+		m := &Image{C: c, Name: im.o.Req.Name, Conns: im.t.Conns}
+		res, err := transfer.ImportImage(ctx, &Maker{m, &im.o.Req}, src.Reader, transfer.ImportOptions{
+			Concurrency: im.t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Override: im.o.Layout})
 		p.End(err)
 		if err != nil {
 			return err
@@ -271,8 +283,8 @@ func (a *App) importImage(cmd *cobra.Command, src Source, o *ImportOptions, t Tr
 		if err != nil {
 			return err
 		}
-		return a.Show(v, func() {
-			fmt.Fprintf(a.Out, "%s: %s imported%s%s\n", v.Name, a.Size(v.SizeBytes), withVersions(res.Versions), a.address(v))
+		return im.Show(v, func() {
+			fmt.Fprintf(im.Out, "%s: %s imported%s%s\n", v.Name, im.Size(v.SizeBytes), withVersions(res.Versions), im.address(v))
 		})
 	})
 }
@@ -283,13 +295,13 @@ func RoundUp(n int64) int64 {
 }
 
 // copyIn writes the image to a new volume.
-func (a *App) copyIn(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags) (transfer.Result, error) {
-	d, err := a.openVolume(ctx, v, t.Conns)
+func (im *importer) copyIn(ctx context.Context, v *atollv1.Volume, src Source) (transfer.Result, error) {
+	d, err := im.openVolume(ctx, v, im.t.Conns)
 	if err != nil {
 		return transfer.Result{}, err
 	}
 	defer d.Close()
-	return a.copyDisk(ctx, d, src, transfer.Options{Concurrency: t.Concurrency, DestIsZero: true})
+	return im.copyDisk(ctx, d, src, transfer.Options{Concurrency: im.t.Concurrency, DestIsZero: true})
 }
 
 // openVolume connects to a volume over NBD, by the first address that works.
@@ -321,20 +333,21 @@ func openVolumeWith(ctx context.Context, c *api.Client, v *atollv1.Volume, conns
 	return nil, fmt.Errorf("open volume %s: %w", v.Name, err)
 }
 
-func (a *App) resizeTo(cmd *cobra.Command, name string, size int64) error {
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		_, err := c.Volumes.ResizeVolume(api.Confirmed(ctx), &atollv1.ResizeVolumeRequest{Name: name, SizeBytes: size, Shrink: true}) // The writer was this command.
+func (im *importer) resizeTo(size int64) error {
+	return im.Call(im.cmd, func(ctx context.Context, c *api.Client) error {
+		_, err := c.Volumes.ResizeVolume(api.Confirmed(ctx), &atollv1.ResizeVolumeRequest{Name: im.o.Req.Name, SizeBytes: size, Shrink: true}) // The writer was this command.
 		return err
 	})
 }
 
-// undoImport removes a volume that was half imported, also after an interrupt.
-func (a *App) undoImport(name string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), a.Timeout)
+// undo removes a volume that was half imported, also after an interrupt.
+func (im *importer) undo() error {
+	name := im.o.Req.Name
+	ctx, cancel := context.WithTimeout(context.Background(), im.Timeout)
 	defer cancel()
-	err := a.Work(ctx, func(ctx context.Context, c *api.Client) error { return removeVolume(ctx, c, name) })
+	err := im.Work(ctx, func(ctx context.Context, c *api.Client) error { return removeVolume(ctx, c, name) })
 	if err != nil {
-		a.Hint("volume %s holds a partial import; remove it with: atoll volume rm %s --now", name, name)
+		im.Hint("volume %s holds a partial import; remove it with: atoll volume rm %s --now", name, name)
 	}
 	return err
 }

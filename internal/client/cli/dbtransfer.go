@@ -290,7 +290,7 @@ If hash fields expire, the file needs Redis 7.4, or with --valkey Valkey 9.`,
 			err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				conn, err := switchTransfer(ctx, c, q, dbtransfer.ExportProtocol)
 				if err != nil {
-					return a.DidYouMean(ctx, c, q.Name, err)
+					return DidYouMean(ctx, c, q.Name, err)
 				}
 				defer conn.Close()
 				return f.noDirectory(a.Write(f, func(w io.Writer) error { return a.receiveFile(ctx, conn, w, &res) }))

@@ -24,7 +24,7 @@ func mkfsArgs(ctx context.Context, kind string) []string { return attach.MkfsArg
 
 // withJournalReplayed returns a read-only disk that shows the file system after journal recovery. It mounts an
 // overlay once, because the kernel replays no journal on a read-only device.
-func (a *App) withJournalReplayed(ctx context.Context, d attach.Disk, o AttachOptions) (attach.Disk, error) {
+func withJournalReplayed(ctx context.Context, d attach.Disk, o AttachOptions) (attach.Disk, error) {
 	head := make([]byte, min(headBytes, d.Size()))
 	if err := d.ReadAt(ctx, head, 0); err != nil || !isXFS(head) && !hasOpenJournal(head) {
 		return d, err
@@ -43,8 +43,8 @@ func (a *App) withJournalReplayed(ctx context.Context, d attach.Disk, o AttachOp
 	if isXFS(head) {
 		options = "nouuid" // XFS is mounted writable, so that the unmount leaves the log clean.
 	}
-	if err = a.Command(ctx, "mount", "-o", options, dev.path, dir); err == nil {
-		err = a.Command(context.WithoutCancel(ctx), "umount", dir)
+	if err = RunProgram(ctx, "mount", "-o", options, dev.path, dir); err == nil {
+		err = RunProgram(context.WithoutCancel(ctx), "umount", dir)
 	}
 	if err = errors.Join(err, dev.detach()); err != nil {
 		return nil, fmt.Errorf("replay the file system's journal in memory: %w", err)

@@ -114,7 +114,7 @@ func (a *App) growFilesystem(ctx context.Context, device string, size int64, com
 			return fmt.Errorf("read the size of %s: %w", device, err)
 		}
 		if strings.TrimSpace(string(sectors)) == strconv.FormatInt(size/512, 10) {
-			return a.Command(ctx, command[0], command[1:]...)
+			return RunProgram(ctx, command[0], command[1:]...)
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):

@@ -130,7 +130,7 @@ compression saves of the current state and all versions together.`,
 				for _, s := range specs {
 					u, err := VolumeUsage(ctx, c, s)
 					if err != nil {
-						return a.DidYouMean(ctx, c, s.String(), err)
+						return DidYouMean(ctx, c, s.String(), err)
 					}
 					all = append(all, u...)
 				}
@@ -290,7 +290,7 @@ command fails. Retry when the volume is idle.`,
 					err = api.WithHint(err, "the volume was written meanwhile; retry when it is idle")
 				}
 				if err != nil {
-					return a.DidYouMean(ctx, c, name, err)
+					return DidYouMean(ctx, c, name, err)
 				}
 				if a.Output != "table" {
 					return a.Plain(map[string]int64{"freedBytes": freed})

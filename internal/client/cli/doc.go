@@ -4,6 +4,9 @@
 // connection, output and exit codes; packages rbd and curve build on the exported
 // helpers here to emulate those tools.
 //
+// The commands are independent methods of App. Work that has state has its own
+// type: importer, deviceHelper and mountRelay.
+//
 // Rules that all commands keep: standard output carries the result and nothing
 // else; progress, hints and warnings go to standard error; -o json gives one
 // document whose fields are the API's; a failed command says what happened, why,

@@ -177,7 +177,7 @@ command again to remove it. An interrupted run continues where it stopped.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := c.Keys.EncryptVolume(ctx, &atollv1.EncryptVolumeRequest{Name: name})
 				if err != nil {
-					return a.DidYouMean(ctx, c, name, err)
+					return DidYouMean(ctx, c, name, err)
 				}
 				if background {
 					return a.Show(r, func() { fmt.Fprintf(a.Out, "task %s: %s\n", r.Id, r.What) })

@@ -138,7 +138,7 @@ the volume is in use.`,
 				m := f.source(&Image{C: c, Name: s.Name, Conns: t.Conns}, &salvaged)
 				res, err = a.exportAs(ctx, m, s, format.Container, f, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach, Checksum: f.checksum && versions})
 				p.Done()
-				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
+				return DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
 			if err != nil {
 				return err
@@ -260,7 +260,7 @@ amount of change. A name that ends in .gz or .zst compresses the diff.`,
 					d.To, err = m.streamNameOf(ctx, stateName(s.Version))
 				}
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
+					return DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 				}
 				p := a.NewProgress(s.Name, 0)
 				err = a.Write(f, func(w io.Writer) (err error) {
@@ -268,7 +268,7 @@ amount of change. A name that ends in .gz or .zst compresses the diff.`,
 					return err
 				})
 				p.Done()
-				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
+				return DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
 			if err != nil {
 				return err
@@ -328,7 +328,7 @@ compressed with gzip, xz, zstd or bzip2.`,
 					Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Force: force})
 				p.End(err)
 				if err != nil {
-					return a.DidYouMean(ctx, c, name, err)
+					return DidYouMean(ctx, c, name, err)
 				}
 				v, err := m.Volume(ctx)
 				if err != nil {

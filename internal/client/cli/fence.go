@@ -41,7 +41,7 @@ fenced. "atoll volume info" lists the machines, and --host fences only one.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := fence(ctx, c, name, host)
 				if err != nil {
-					return a.DidYouMean(ctx, c, name, err)
+					return DidYouMean(ctx, c, name, err)
 				}
 				return a.Show(r, func() {
 					if len(r.Fenced) == 0 {

@@ -49,7 +49,7 @@ that you have given or got.`,
 func (a *App) listGrants(ctx context.Context, c *api.Client, path string) error {
 	r, err := c.Names.ListGrants(ctx, &atollv1.ListGrantsRequest{Path: path})
 	if err != nil {
-		return a.DidYouMean(ctx, c, path, err)
+		return DidYouMean(ctx, c, path, err)
 	}
 	return client.ShowList(&a.App, r, r.Grants, func() {
 		var rows [][]string

@@ -7,8 +7,6 @@ import (
 	"io"
 	"os"
 
-	"github.com/spf13/cobra"
-
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/cli/client"
@@ -86,8 +84,8 @@ func (s Source) reach(p *client.Progress) func(done, total int64) {
 }
 
 // copyDisk writes the disk in src to a volume, with progress.
-func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (_ transfer.Result, err error) {
-	p := a.NewProgress(src.name, max(src.Size, 0))
+func (im *importer) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (_ transfer.Result, err error) {
+	p := im.NewProgress(src.name, max(src.Size, 0))
 	defer func() { p.End(err) }()
 	o.Progress = p.Add
 	if src.compressedFile() {
@@ -100,15 +98,15 @@ func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o trans
 }
 
 // importFile imports a file or a pipe in whatever format it has.
-func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format, o *ImportOptions, t TransferFlags) error {
-	file, closeFile, err := a.OpenSource(cmd.Context(), path)
+func (im *importer) importFile(path string, want diskimage.Format) error {
+	file, closeFile, err := im.OpenSource(im.cmd.Context(), path)
 	if err != nil {
 		return err
 	}
 	defer closeFile()
 	if byName := importFormat(want, path); byName != want {
 		if want = byName; want.Literal() {
-			a.hintIfMisnamed(file)
+			im.hintIfMisnamed(file)
 		}
 	}
 	src := file
@@ -121,15 +119,15 @@ func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format,
 		}
 	}
 	if err == nil && want == (diskimage.Format{}) {
-		err = a.checkName(src, path, o.overwrite)
+		err = im.checkName(src, path)
 	}
 	if err == nil {
-		err = a.importSource(cmd, src, o, t)
+		err = im.importSource(src)
 	}
 	var foreign *diskimage.ForeignError
 	switch {
 	case errors.As(err, &foreign):
-		return api.WithHint(err, conversionHint(foreign, path, file.Size >= 0, o.Req.Name))
+		return api.WithHint(err, conversionHint(foreign, path, file.Size >= 0, im.o.Req.Name))
 	case errors.Is(err, atoll.ErrExist) && src.format().Container != diskimage.RBD:
 		return api.WithHint(err, "choose another name, or --overwrite it")
 	}
@@ -139,7 +137,7 @@ func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format,
 // checkName compares what was found with what the path promises. The file may be misnamed or have lost its first
 // bytes, so a mismatch is an error when the import would overwrite a volume. A device may hold an image, or a disk
 // that starts like one, and only the user knows which.
-func (a *App) checkName(src Source, path string, overwrite bool) error {
+func (im *importer) checkName(src Source, path string) error {
 	named, found := diskimage.ParseName(path), src.format()
 	if isDevice(path) && src.fileSize > 0 {
 		if found.Literal() {
@@ -153,22 +151,22 @@ func (a *App) checkName(src Source, path string, overwrite bool) error {
 	switch {
 	case !misnamed || src.Size == 0:
 		return nil
-	case overwrite:
+	case im.o.overwrite:
 		return api.WithHint(fmt.Errorf("%s is %s by its content, but not by its name, so it may be damaged or misnamed: %w", src.name, found, atoll.ErrInvalid),
 			"if it is a raw image, add --format "+found.String())
 	}
-	a.Hint("%s is imported as %s, by its content and despite its name", src.name, found)
+	im.Hint("%s is imported as %s, by its content and despite its name", src.name, found)
 	return nil
 }
 
 // hintIfMisnamed says so if a file that only its name makes raw could be read as another format.
-func (a *App) hintIfMisnamed(file Source) {
+func (im *importer) hintIfMisnamed(file Source) {
 	r, ok := file.Reader.(io.ReaderAt)
 	if !ok || file.Size <= 0 {
 		return
 	}
 	if in, err := diskimage.Open(io.NewSectionReader(r, 0, file.Size), file.Size, diskimage.Format{}); err == nil && !in.Format.Literal() {
-		a.Hint("%s is imported as raw, as its name says; if it is misnamed, import it with --format %s", file.name, in.Format)
+		im.Hint("%s is imported as raw, as its name says; if it is misnamed, import it with --format %s", file.name, in.Format)
 	}
 }
 
@@ -177,30 +175,30 @@ func isDevice(path string) bool {
 	return err == nil && st.Mode()&os.ModeDevice != 0
 }
 
-func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
+func (im *importer) importSource(src Source) error {
 	switch src.format().Container {
 	case diskimage.RBD:
-		if err := o.allowsVersions(); err != nil {
+		if err := im.o.allowsVersions(); err != nil {
 			return err
 		}
-		return a.importImage(cmd, src, o, t)
+		return im.importImage(src)
 	case diskimage.QCOW2:
-		disk, err := a.openQCOW2(cmd, src, o)
+		disk, err := im.openQCOW2(src)
 		if err != nil {
 			return err
 		}
 		defer disk.Close()
 		src.disk, src.Size = disk, disk.Size()
 		if disk.Snapshots > 0 {
-			a.Hint("%s has %s; only its current state is imported", src.name, count(disk.Snapshots, "internal snapshot"))
+			im.Hint("%s has %s; only its current state is imported", src.name, count(disk.Snapshots, "internal snapshot"))
 		}
 	}
-	v, res, err := a.ImportRaw(cmd, src, o, t)
+	v, res, err := im.importRaw(src)
 	if err != nil {
 		return err
 	}
-	return a.Show(v, func() {
-		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), a.address(v))
+	return im.Show(v, func() {
+		fmt.Fprintf(im.Out, "%s: %s imported%s, %s of data%s\n", v.Name, im.Size(res.Bytes), src.origin(), im.Size(res.Data), im.address(v))
 	})
 }
 
@@ -213,17 +211,17 @@ func (o *ImportOptions) allowsVersions() error {
 }
 
 // openQCOW2 opens the disk in a qcow2 source.
-func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*diskimage.QCOW2Disk, error) {
+func (im *importer) openQCOW2(src Source) (*diskimage.QCOW2Disk, error) {
 	if src.input.NeedsCopy() {
 		// The copy takes long, and a pipe cannot be read again.
-		if err := a.checkDestination(cmd, o, src.input.DiskSize); err != nil {
+		if err := im.checkDestination(src.input.DiskSize); err != nil {
 			return nil, err
 		}
-		p := a.NewProgress("unpacking", 0)
+		p := im.NewProgress("unpacking", 0)
 		defer p.Done()
 		src.input.Reader = progressReader{src.input.Reader, func(int64) { p.Reach(src.input.Consumed(), max(src.fileSize, 0)) }}
 	}
-	disk, err := src.input.OpenQCOW2(cmd.Context())
+	disk, err := src.input.OpenQCOW2(im.cmd.Context())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", src.name, err)
 	}
@@ -232,16 +230,16 @@ func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*disk
 
 // checkDestination fails if the server cannot be reached, if the import's name is taken, or if a
 // disk of that size will not fit.
-func (a *App) checkDestination(cmd *cobra.Command, o *ImportOptions, size int64) error {
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		limit := o.Req.SizeBytes
-		v, err := (&Image{C: c, Name: o.Req.Name}).Volume(ctx)
+func (im *importer) checkDestination(size int64) error {
+	return im.Call(im.cmd, func(ctx context.Context, c *api.Client) error {
+		limit := im.o.Req.SizeBytes
+		v, err := (&Image{C: c, Name: im.o.Req.Name}).Volume(ctx)
 		switch {
 		case errors.Is(err, atoll.ErrNotExist):
 		case err != nil:
 			return err
-		case !o.overwrite:
-			return fmt.Errorf("volume %q: %w", o.Req.Name, atoll.ErrExist)
+		case !im.o.overwrite:
+			return fmt.Errorf("volume %q: %w", im.o.Req.Name, atoll.ErrExist)
 		default:
 			limit = v.SizeBytes
 		}

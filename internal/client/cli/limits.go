@@ -59,7 +59,7 @@ for up to SECONDS. "none" removes a limit.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Names.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: volumeName(args[0]), Limits: l})
 				if err != nil {
-					return a.DidYouMean(ctx, c, args[0], err)
+					return DidYouMean(ctx, c, args[0], err)
 				}
 				return a.Show(r, func() { a.printLimits(r) })
 			})
@@ -258,6 +258,6 @@ func (a *App) metaRemove() *cobra.Command {
 func (a *App) setProperty(cmd *cobra.Command, name, key, value string) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		_, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: volumeName(name), Properties: map[string]string{key: value}})
-		return a.DidYouMean(ctx, c, name, err)
+		return DidYouMean(ctx, c, name, err)
 	})
 }

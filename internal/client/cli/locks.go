@@ -70,7 +70,7 @@ func (a *App) confirmLock(length time.Duration, yes bool, what string) error {
 func (a *App) lock(ctx context.Context, c *api.Client, s Spec, end time.Time) error {
 	v, err := c.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: s.String(), LockUntil: timestamppb.New(end)})
 	if err != nil {
-		return a.DidYouMean(ctx, c, s.String(), err)
+		return DidYouMean(ctx, c, s.String(), err)
 	}
 	return a.Show(v, func() { fmt.Fprintf(a.Out, "%s@%s  %s\n", v.Medium, versionName(v), lockText(v.LockedUntil)) })
 }

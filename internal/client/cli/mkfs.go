@@ -26,7 +26,7 @@ func (a *App) formatIfBlank(ctx context.Context, v *atollv1.Volume, device, kind
 		return fmt.Errorf("check whether volume %s is blank: %w", v.Name, err)
 	}
 	if at < 0 {
-		if err := a.Command(ctx, "mkfs."+kind, append(mkfsArgs(ctx, kind), device)...); err != nil {
+		if err := RunProgram(ctx, "mkfs."+kind, append(mkfsArgs(ctx, kind), device)...); err != nil {
 			return err
 		}
 		a.Hint("volume %s was blank and is formatted with %s", v.Name, kind)

@@ -42,7 +42,7 @@ shuts down cleanly hands over its active media automatically.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Volumes.MoveVolume(ctx, req)
 				if err != nil {
-					return a.DidYouMean(ctx, c, args[0], err)
+					return DidYouMean(ctx, c, args[0], err)
 				}
 				return a.Show(r, func() { fmt.Fprintf(a.Out, "%s: served by %s\n", r.Name, r.Server) })
 			})

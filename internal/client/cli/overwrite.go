@@ -12,18 +12,18 @@ import (
 
 // overwrite writes an image into an existing volume as its only client, so that it cannot overwrite what others write
 // meanwhile. It fails with ErrBusy while the volume has clients. It first saves the old contents as a version, and a
-// failure changes nothing. With o.discard it saves none, and writes a raw image in place.
-func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags, o *ImportOptions) (res transfer.Result, err error) {
-	if err := o.checkKeptSettings(v); err != nil {
+// failure changes nothing. With --discard it saves none, and writes a raw image in place.
+func (im *importer) overwrite(ctx context.Context, v *atollv1.Volume, src Source) (res transfer.Result, err error) {
+	if err := im.o.checkKeptSettings(v); err != nil {
 		return res, err
 	}
 	// Decoded input always needs a rollback point, because damage may show at its end.
-	req := &atollv1.BeginImportRequest{Name: v.Name, Backup: !o.discard, InPlace: o.discard && src.format().Literal()}
-	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
-		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: t.Conns}, urls: v.Urls}, vol: v, stop: func() {}}
-		err := a.fenceIfBusy(ctx, c, v.Name, o.force, func() error { return s.begin(ctx, req) })
+	req := &atollv1.BeginImportRequest{Name: v.Name, Backup: !im.o.discard, InPlace: im.o.discard && src.format().Literal()}
+	err = im.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: im.t.Conns}, urls: v.Urls}, vol: v, stop: func() {}}
+		err := im.fenceIfBusy(ctx, c, v.Name, im.o.force, func() error { return s.begin(ctx, req) })
 		if err == nil {
-			res, err = a.copyDisk(ctx, s.disk, src, transfer.Options{Concurrency: t.Concurrency})
+			res, err = im.copyDisk(ctx, s.disk, src, transfer.Options{Concurrency: im.t.Concurrency})
 		}
 		if err == nil {
 			err = zeroRest(ctx, s.disk, res.Bytes)
@@ -34,7 +34,7 @@ func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t Tr
 		}
 		if err == nil {
 			if s.saved != nil {
-				a.Hint("undo with: atoll restore %s", Numbered(v.Name, s.saved))
+				im.Hint("undo with: atoll restore %s", Numbered(v.Name, s.saved))
 			}
 			return nil
 		}

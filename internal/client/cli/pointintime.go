@@ -62,7 +62,7 @@ func (a *App) nameVersionsAt(ctx context.Context, c *api.Client, args []string, 
 		if chosen[name] == nil {
 			r, err := (&Image{C: c, Name: name}).List(ctx)
 			if err != nil {
-				return a.DidYouMean(ctx, c, name, err)
+				return DidYouMean(ctx, c, name, err)
 			}
 			v := versionAt(visible(r.Versions), at)
 			if v == nil {

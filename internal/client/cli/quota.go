@@ -77,7 +77,7 @@ func (a *App) setQuota(cmd *cobra.Command, r *atollv1.SetQuotaRequest, size stri
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		q, err := c.Names.SetQuota(ctx, r)
 		if err != nil {
-			return a.DidYouMean(ctx, c, r.Name, err)
+			return DidYouMean(ctx, c, r.Name, err)
 		}
 		return a.showQuota(q)
 	})

@@ -50,7 +50,7 @@ does not count. Both stay set until you change them or remove the schedule.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := applySchedule(ctx, c, req, args[1:])
 				if err != nil {
-					return a.DidYouMean(ctx, c, req.Name, err)
+					return DidYouMean(ctx, c, req.Name, err)
 				}
 				return a.Show(r, func() {
 					if r.Schedule == "" {

@@ -44,7 +44,7 @@ func (a *App) trashMove() *cobra.Command {
 					req.Name = volumeName(name)
 					r, err := c.Trash.MoveToTrash(ctx, req)
 					if err != nil {
-						return a.DidYouMean(ctx, c, name, err)
+						return DidYouMean(ctx, c, name, err)
 					}
 					if err := a.Show(r, func() { a.moved(req.Name, r.Id, r.Expires) }); err != nil {
 						return err

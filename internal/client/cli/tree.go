@@ -229,7 +229,7 @@ func (a *App) treeOwner() *cobra.Command {
 			return a.eachPath(cmd, args[1:], func(ctx context.Context, c *api.Client, path string) error {
 				r, err := c.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: path, Owner: args[0]})
 				if err != nil {
-					return a.DidYouMean(ctx, c, path, err)
+					return DidYouMean(ctx, c, path, err)
 				}
 				return a.Show(r, func() { fmt.Fprintf(a.Out, "%s belongs to %s\n", r.Path, r.Owner) })
 			})

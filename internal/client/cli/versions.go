@@ -74,7 +74,7 @@ func (a *App) createVersions(cmd *cobra.Command, req *atollv1.CreateVersionReque
 		began := time.Now()
 		r, err := c.Versions.CreateVersion(ctx, req)
 		if err != nil {
-			return a.DidYouMean(ctx, c, req.Media[0], err)
+			return DidYouMean(ctx, c, req.Media[0], err)
 		}
 		took := time.Since(began)
 		return client.ShowList(&a.App, r, r.Versions, func() {
@@ -111,7 +111,7 @@ frequent scheduled versions shows as its first and its last.`,
 			return call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: s.Name, Exact: unique, All: all})
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.Name, err)
+					return DidYouMean(ctx, c, s.Name, err)
 				}
 				if !all {
 					r.Versions = visible(r.Versions)
@@ -214,7 +214,7 @@ func (a *App) clippedTable(headers []string, rows [][]string) {
 func (a *App) deleteVersions(ctx context.Context, c *api.Client, what string, req *atollv1.DeleteVersionRequest) error {
 	r, err := c.Versions.DeleteVersion(ctx, req)
 	if err != nil {
-		return a.DidYouMean(ctx, c, req.Name, err)
+		return DidYouMean(ctx, c, req.Name, err)
 	}
 	return a.Show(r, func() {
 		verb, room := "deleted", ""
@@ -232,7 +232,7 @@ func (a *App) deleteVersions(ctx context.Context, c *api.Client, what string, re
 func (a *App) purgeVersions(ctx context.Context, c *api.Client, name string, dry bool) error {
 	r, err := (&Image{C: c, Name: name}).List(ctx)
 	if err != nil {
-		return a.DidYouMean(ctx, c, name, err)
+		return DidYouMean(ctx, c, name, err)
 	}
 	kept := 0
 	for _, v := range r.Versions {
@@ -293,7 +293,7 @@ func (a *App) updateVersion(cmd *cobra.Command, req *atollv1.UpdateVersionReques
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Versions.UpdateVersion(ctx, req)
 		if err != nil {
-			return a.DidYouMean(ctx, c, req.Name, err)
+			return DidYouMean(ctx, c, req.Name, err)
 		}
 		return a.Show(r, func() {
 			text := ""
@@ -327,7 +327,7 @@ current state.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ReleaseVersion(ctx, &atollv1.ReleaseVersionRequest{Name: s.String()})
 				if err != nil {
-					return a.DidYouMean(ctx, c, s.String(), err)
+					return DidYouMean(ctx, c, s.String(), err)
 				}
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "%s@%s  released (version %d)\n", s.Name, versionName(r), r.Number)
@@ -374,7 +374,7 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 			return err
 		})
 		if err != nil {
-			return a.DidYouMean(ctx, c, s.String(), err)
+			return DidYouMean(ctx, c, s.String(), err)
 		}
 		v, err := (&Image{C: c, Name: s.Name}).Volume(ctx)
 		if err == nil && kindOf(v.Kind) == kindVolume {

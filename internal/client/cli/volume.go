@@ -150,7 +150,7 @@ func (a *App) Volume(cmd *cobra.Command, name string, open bool) (v *atollv1.Vol
 	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: s.Name, Open: open})
 		if err != nil {
-			return a.DidYouMean(ctx, c, s.Name, err)
+			return DidYouMean(ctx, c, s.Name, err)
 		}
 		if v = r; s.Version == "" || s.Version == versionCur {
 			return nil
@@ -161,7 +161,7 @@ func (a *App) Volume(cmd *cobra.Command, name string, open bool) (v *atollv1.Vol
 		}
 		version := findVersion(list, s.Version)
 		if version == nil {
-			return a.DidYouMean(ctx, c, s.String(), fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist))
+			return DidYouMean(ctx, c, s.String(), fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist))
 		}
 		v, err = asVolume(v, version)
 		return err
@@ -207,7 +207,7 @@ func (a *App) volumeResize() *cobra.Command {
 					return err
 				})
 				if err != nil {
-					return a.DidYouMean(ctx, c, args[0], err)
+					return DidYouMean(ctx, c, args[0], err)
 				}
 				if growFS {
 					if err := a.growFilesystem(cmd.Context(), device, r.SizeBytes, grow); err != nil {
@@ -303,7 +303,7 @@ func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetSetting
 		req.Name = volumeName(name)
 		r, err := c.Volumes.SetSettings(ctx, req)
 		if err != nil {
-			return a.DidYouMean(ctx, c, name, err)
+			return DidYouMean(ctx, c, name, err)
 		}
 		if a.Output != "table" {
 			return a.JSON(r)
@@ -361,7 +361,7 @@ command would delete another version.`,
 					req := &atollv1.DeleteVolumeRequest{Name: volumeName(name), DryRun: dry, Now: now}
 					r, err := c.Volumes.DeleteVolume(ctx, req)
 					if err != nil {
-						return a.DidYouMean(ctx, c, name, err)
+						return DidYouMean(ctx, c, name, err)
 					}
 					if err := a.Show(r, func() { a.removed(req, r) }); err != nil {
 						return err
@@ -400,7 +400,7 @@ func (a *App) removed(req *atollv1.DeleteVolumeRequest, r *atollv1.DeleteVolumeR
 
 // DidYouMean adds the nearest name of a medium, or of a version of one that
 // exists, to a "does not exist".
-func (a *App) DidYouMean(ctx context.Context, c *api.Client, what string, err error) error {
+func DidYouMean(ctx context.Context, c *api.Client, what string, err error) error {
 	s, perr := ParseSpec(what)
 	if !errors.Is(err, atoll.ErrNotExist) || perr != nil {
 		return err

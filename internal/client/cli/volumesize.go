@@ -25,7 +25,7 @@ func (a *App) newVolumeSize(ctx context.Context, name, text string) (size int64,
 		defer cancel()
 		v, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: volumeName(name)})
 		if err != nil {
-			return a.DidYouMean(ctx, c, name, err)
+			return DidYouMean(ctx, c, name, err)
 		}
 		size, err = atoll.ParseNewSize(text, v.SizeBytes)
 		return err

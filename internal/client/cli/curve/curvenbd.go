@@ -294,7 +294,7 @@ func (m *curveMap) unmap(cmd *cobra.Command, what string) error {
 		return fmt.Errorf("the %s is still mount on %s, you can't unmap it or specify -f parameter", x.Device, where)
 	}
 	if where != "" {
-		if err := m.Command(cmd.Context(), "umount", where); err != nil {
+		if err := cli.RunProgram(cmd.Context(), "umount", where); err != nil {
 			return err
 		}
 	}

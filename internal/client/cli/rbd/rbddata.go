@@ -145,7 +145,7 @@ func (r *rbdCall) importPlain(src cli.Source, o *cli.ImportOptions, p *transfer.
 	if src.Size == 0 { // as rbd does
 		return &rbdFailure{int(syscall.ENOTTY), "import failed: (25) Inappropriate ioctl for device\n  → the file is empty"}
 	}
-	_, _, err := quiet.ImportRaw(r.cmd, src, o, r.flags())
+	err := quiet.ImportRaw(r.cmd, src, o, r.flags())
 	if err == nil {
 		p.Update(1, 1)
 	}

@@ -23,7 +23,7 @@ func (r *rbdCall) open(ctx context.Context, c *api.Client, s cli.Spec) (*cli.Ima
 	m := &cli.Image{C: c, Name: s.Name, Conns: r.flags().Conns}
 	v, err := m.Volume(ctx)
 	if err != nil {
-		return nil, nil, fail("error opening image "+baseName(s.Name), r.DidYouMean(ctx, c, s.Name, err))
+		return nil, nil, fail("error opening image "+baseName(s.Name), cli.DidYouMean(ctx, c, s.Name, err))
 	}
 	return m, v, nil
 }
