@@ -65,9 +65,9 @@ type Manager struct {
 
 	mu struct {
 		sync.Mutex
-		answered map[string]int       // answered maps a remote to the index of the address that answered last.
-		paidUpTo map[string]time.Time // paidUpTo maps a remote to the time when its rate allows the next byte.
-		pending  map[string]sighting  // pending maps a mirror's name to the last snapshot that began to arrive here.
+		answered map[string]int           // answered maps a remote to the index of the address that answered last.
+		rates    map[string]*qos.ByteRate // rates maps a remote to the limiter that its transfers share.
+		pending  map[string]sighting      // pending maps a mirror's name to the last snapshot that began to arrive here.
 	}
 }
 
@@ -83,7 +83,7 @@ func New(o Options) *Manager {
 // newCaller returns a Manager that can only connect to other clusters.
 func newCaller() *Manager {
 	g := &Manager{}
-	g.mu.answered, g.mu.paidUpTo = map[string]int{}, map[string]time.Time{}
+	g.mu.answered, g.mu.rates = map[string]int{}, map[string]*qos.ByteRate{}
 	return g
 }
 

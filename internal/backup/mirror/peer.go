@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/base/textfile"
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -231,21 +233,13 @@ func (p *peer) explainMissing(m catalog.Mirror, err error) error {
 
 // pace waits as long as the remote's rate wants for n more bytes.
 func (p *peer) pace(ctx context.Context, n int) error {
-	if p.remote.Rate <= 0 {
-		return nil
-	}
-	g, now := p.g, time.Now()
+	g := p.g
 	g.mu.Lock()
-	due := g.mu.paidUpTo[p.remote.Identity]
-	if due.Before(now) {
-		due = now
-	}
-	g.mu.paidUpTo[p.remote.Identity] = due.Add(time.Duration(n) * time.Second / time.Duration(p.remote.Rate))
+	rate := cmp.Or(g.mu.rates[p.remote.Identity], new(qos.ByteRate))
+	g.mu.rates[p.remote.Identity] = rate
 	g.mu.Unlock()
-	select {
-	case <-time.After(due.Sub(now)):
-		return nil
-	case <-ctx.Done():
+	if rate.Wait(ctx, n, func() int64 { return cmp.Or(g.cat.State().Remotes[p.remote.Name], p.remote).Rate }) != nil {
 		return context.Cause(ctx)
 	}
+	return nil
 }

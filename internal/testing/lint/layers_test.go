@@ -83,8 +83,8 @@ var layers = map[string]int{
 
 	"internal/cluster/history": 4,
 
-	"internal/backup/remote/objstore": 2,
-	"internal/backup/remote":          3,
+	"internal/backup/remote/objstore": 3,
+	"internal/backup/remote":          4,
 
 	"internal/medium":             5,
 	"internal/storage/controller": 5,
@@ -267,7 +267,7 @@ func TestImportsPointDown(t *testing.T) {
 				t.Errorf("%s imports the gateway %s", name, below)
 			}
 			for dep, owners := range foreign {
-				if strings.HasPrefix(imp, dep) && !contains(owners, name) {
+				if strings.HasPrefix(imp, dep) && !slices.Contains(owners, name) {
 					t.Errorf("%s imports %s, which belongs to %v", name, imp, owners)
 				}
 			}
@@ -312,13 +312,4 @@ func inModule(path string) string {
 		return "."
 	}
 	return strings.TrimPrefix(path, module)
-}
-
-func contains(list []string, s string) bool {
-	for _, e := range list {
-		if e == s {
-			return true
-		}
-	}
-	return false
 }

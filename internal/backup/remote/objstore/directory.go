@@ -30,7 +30,7 @@ type directory struct {
 }
 
 func newDirectory(root string, rate int64) *directory {
-	return &directory{root: filepath.Clean(root), limit: newLimiter(rate), sync: (*os.File).Sync}
+	return &directory{root: filepath.Clean(root), limit: &limiter{rate: rate}, sync: (*os.File).Sync}
 }
 
 func (d *directory) path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }

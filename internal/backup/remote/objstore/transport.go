@@ -59,7 +59,7 @@ func newTransport(c Config) (*transport, error) {
 		}
 		base.Proxy = http.ProxyURL(proxy)
 	}
-	return &transport{base: base, limit: newLimiter(c.Rate), timeout: c.Timeout}, nil
+	return &transport{base: base, limit: &limiter{rate: c.Rate}, timeout: c.Timeout}, nil
 }
 
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
