@@ -1,11 +1,11 @@
 package main
 
 import (
-	"os"
 	"runtime"
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -39,14 +39,11 @@ func (w workDirs) unmount() {
 
 // mounts returns the mount points in the directories, the latest first.
 func (w workDirs) mounts() (dirs []string) {
-	text, _ := os.ReadFile("/proc/thread-self/mounts")
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(text)) {
-		dir := unescape.Replace(strings.Split(line, " ")[1])
-		if strings.HasPrefix(dir, w.disk+"/") || strings.HasPrefix(dir, w.memory+"/") {
+	mounts, _ := mountinfo.GetMounts(nil) // It reads the calling thread's table.
+	for _, m := range slices.Backward(mounts) {
+		if dir := m.Mountpoint; strings.HasPrefix(dir, w.disk+"/") || strings.HasPrefix(dir, w.memory+"/") {
 			dirs = append(dirs, dir)
 		}
 	}
-	slices.Reverse(dirs)
 	return dirs
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // MemoryLimit returns the smallest memory limit of this process's cgroup and its ancestors, or 0 if it finds none.
@@ -44,16 +46,11 @@ func memoryCgroups(root iofs.FS) (dirs []string) {
 			groups["cgroup"] = f[2]
 		}
 	}
-	unescape := strings.NewReplacer(`\040`, " ", `\134`, `\`).Replace
-	for line := range strings.Lines(readOrEmpty(root, "/proc/self/mountinfo")) {
-		front, back, _ := strings.Cut(line, " - ")
-		mount, kind := strings.Fields(front), strings.Fields(back)
-		if len(mount) < 5 || len(kind) < 3 || kind[0] == "cgroup" && !hasMemory(kind[2]) {
-			continue
-		}
-		top, dir := strings.TrimSuffix(unescape(mount[3]), "/"), unescape(mount[4])
-		below, visible := strings.CutPrefix(groups[kind[0]]+"/", top+"/")
-		if groups[kind[0]] == "" || !visible || strings.HasPrefix(below, "../") {
+	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(readOrEmpty(root, "/proc/self/mountinfo")), nil)
+	for _, m := range mounts {
+		group, dir := groups[m.FSType], m.Mountpoint
+		below, visible := strings.CutPrefix(group+"/", strings.TrimSuffix(m.Root, "/")+"/")
+		if group == "" || m.FSType == "cgroup" && !hasMemory(m.VFSOptions) || !visible || strings.HasPrefix(below, "../") {
 			continue
 		}
 		dirs = append(dirs, dir)

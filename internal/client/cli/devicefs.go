@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/mountinfo"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -58,19 +59,15 @@ func mountsOf(volume string) (at Attachment, list []deviceMount, err error) {
 	if at, err = ReadAttachment(volume); err != nil {
 		return at, nil, err
 	}
-	text, err := os.ReadFile("/proc/self/mounts")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return at, nil, err
 	}
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(text)) {
-		w := strings.Fields(line)
-		onDevice := len(w) >= 4 && (w[0] == at.Device || strings.HasPrefix(w[0], at.Device+"p"))
-		if !onDevice || !strings.HasPrefix(w[3], "rw") {
-			continue
-		}
-		if !slices.ContainsFunc(list, func(m deviceMount) bool { return m.source == w[0] }) {
-			list = append(list, deviceMount{w[0], unescape.Replace(w[1]), w[2]})
+	for _, m := range mounts {
+		onDevice := m.Source == at.Device || strings.HasPrefix(m.Source, at.Device+"p")
+		writable := strings.HasPrefix(m.Options, "rw") && strings.HasPrefix(m.VFSOptions, "rw")
+		if onDevice && writable && !slices.ContainsFunc(list, func(other deviceMount) bool { return other.source == m.Source }) {
+			list = append(list, deviceMount{m.Source, m.Mountpoint, m.FSType})
 		}
 	}
 	if len(list) == 0 || !Alive(at.PID) {
@@ -81,11 +78,8 @@ func mountsOf(volume string) (at Attachment, list []deviceMount, err error) {
 
 // mayBeMounted reports false only if dir is known not to be a mount point.
 func mayBeMounted(dir string) bool {
-	dir, absErr := filepath.Abs(dir)
-	dir, linkErr := filepath.EvalSymlinks(dir)
-	mounts, readErr := os.ReadFile("/proc/self/mounts")
-	escape := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
-	return errors.Join(absErr, linkErr, readErr) != nil || strings.Contains(string(mounts), " "+escape.Replace(dir)+" ")
+	mounted, err := mountinfo.Mounted(dir)
+	return mounted || err != nil
 }
 
 // growCommand returns the command that grows the file system of a volume that is mounted here.

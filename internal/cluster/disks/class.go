@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -24,29 +25,15 @@ func detectClass(dir string, device uint64) string {
 		return class
 	}
 	// Btrfs has device numbers of its own.
-	mounts, _ := os.ReadFile("/proc/self/mounts") // Without the table the class is unknown.
-	dir, _ = filepath.EvalSymlinks(dir)
-	source, err := filepath.EvalSymlinks(mountSource(string(mounts), dir))
+	mount, err := mountinfo.MountOf(dir)
+	if err != nil {
+		return ""
+	}
+	source, err := filepath.EvalSymlinks(mount.Source)
 	if err != nil || !strings.HasPrefix(source, "/dev/") {
 		return ""
 	}
 	return deviceClass("/sys/class/block/"+filepath.Base(source), maxStack)
-}
-
-// mountSource returns the source of the innermost and latest mount that contains dir, given /proc/self/mounts.
-func mountSource(mounts, dir string) (source string) {
-	longest := 0
-	for line := range strings.Lines(mounts) {
-		f := strings.Fields(line)
-		if len(f) < 2 {
-			continue
-		}
-		point := strings.TrimSuffix(strings.ReplaceAll(f[1], `\040`, " "), "/") + "/"
-		if strings.HasPrefix(dir+"/", point) && len(point) >= longest {
-			source, longest = f[0], len(point)
-		}
-	}
-	return source
 }
 
 // deviceClass returns the class of a block device, given its directory in sysfs. A partition has the class of

@@ -35,12 +35,3 @@ func TestDeviceClass(t *testing.T) {
 		}
 	}
 }
-
-func TestMountSource(t *testing.T) {
-	const mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/sdb /mnt/a btrfs rw 0 0\n/dev/sdc /mnt/a btrfs rw 0 0\n/dev/sdd /mnt/my\\040disk btrfs rw 0 0\n"
-	for dir, want := range map[string]string{"/mnt/a": "/dev/sdc", "/mnt/a/x": "/dev/sdc", "/mnt/ab": "/dev/sda1", "/mnt/my disk/x": "/dev/sdd"} {
-		if got := mountSource(mounts, dir); got != want {
-			t.Errorf("%s is on %q, want %q", dir, got, want)
-		}
-	}
-}

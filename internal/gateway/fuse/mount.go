@@ -10,13 +10,12 @@ import (
 	"log"
 	"log/slog"
 	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -370,20 +369,9 @@ func topmost(dir string) (at *place) {
 // places yields all mounts, later ones on top of earlier ones.
 func places() iter.Seq[place] {
 	return func(yield func(place) bool) {
-		text, err := os.ReadFile("/proc/self/mountinfo")
-		if err != nil {
-			return
-		}
-		for line := range strings.Lines(string(text)) {
-			front, back, _ := strings.Cut(line, " - ")
-			p, q := strings.Fields(front), strings.Fields(back)
-			if len(p) < 6 || len(q) < 3 {
-				continue
-			}
-			high, low, _ := strings.Cut(p[2], ":")
-			major, _ := strconv.Atoi(high) // The kernel writes both numbers or none.
-			minor, err := strconv.Atoi(low)
-			if err == nil && !yield(place{major<<minorBits | minor, plain(p[4]), q[0], plain(q[1]), p[5] + "," + q[2]}) {
+		mounts, _ := mountinfo.GetMounts(nil) // Without the table, nothing is found.
+		for _, m := range mounts {
+			if !yield(place{m.Major<<minorBits | m.Minor, m.Mountpoint, m.FSType, m.Source, m.Options + "," + m.VFSOptions}) {
 				return
 			}
 		}
@@ -404,11 +392,6 @@ func Mounted() iter.Seq2[string, string] {
 
 // kernelType is what the kernel calls file systems of Atoll that have no block device.
 const kernelType = "fuse.atoll"
-
-// plain turns a path back that the kernel wrote in its list of mounts.
-func plain(path string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
-}
 
 // Remount gives what is mounted on a directory other flags.
 func Remount(dir string, flags uintptr, readOnly bool) error {

@@ -1,7 +1,6 @@
 package curve
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,10 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/cbd"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/client/cli"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
@@ -308,10 +309,8 @@ func (m *curveMap) unmap(cmd *cobra.Command, what string) error {
 	}
 	err = cli.Detach(x.Attachment)
 	for ; errors.Is(err, atoll.ErrBusy) && tries > 0; tries-- {
-		select {
-		case <-time.After(pause):
-		case <-cmd.Context().Done():
-			return cmd.Context().Err()
+		if err := retry.Sleep(cmd.Context(), pause); err != nil {
+			return err
 		}
 		err = cli.Detach(x.Attachment)
 	}
@@ -320,14 +319,10 @@ func (m *curveMap) unmap(cmd *cobra.Command, what string) error {
 
 // mountedOn returns where a device is mounted, or "".
 func mountedOn(device string) string {
-	f, err := os.Open("/proc/mounts")
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		if w := strings.Fields(s.Text()); len(w) > 1 && w[0] == device {
-			return w[1]
+	mounts, _ := mountinfo.GetMounts(nil) // Without the table, the detach reports a device that is in use.
+	for _, m := range mounts {
+		if m.Source == device {
+			return m.Mountpoint
 		}
 	}
 	return ""

@@ -10,8 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -27,6 +29,14 @@ const sampleMounts = `30 24 0:26 / /sys/fs/cgroup/unified rw shared:4 - cgroup2 
 42 24 0:51 / /empty rw - tmpfs  rw
 `
 
+func sampleTable(t testing.TB) mountTable {
+	list, err := mountinfo.GetMountsFromReader(strings.NewReader(sampleMounts), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newMountTable(list)
+}
+
 func TestDataDirectoryIsBelowDisk(t *testing.T) {
 	for root, want := range map[string]bool{
 		"/atoll-server-0": true, "/atoll/atoll-server-0": true,
@@ -39,7 +49,7 @@ func TestDataDirectoryIsBelowDisk(t *testing.T) {
 }
 
 func TestMountTable(t *testing.T) {
-	mounts := parseMounts(sampleMounts)
+	mounts := sampleTable(t)
 	shared, device := &volume{Kind: "fs", Name: "kubernetes/pvc-1"}, &volume{Kind: "volume", DeviceID: unix.Mkdev(7, 3)}
 	if top := mounts.at("/a b"); !shared.isOn(top) || device.isOn(top) || !device.isOn(&mounts[4]) {
 		t.Errorf("the mounts are %+v", mounts[4:])
@@ -53,7 +63,7 @@ func TestCgroupsToJoin(t *testing.T) {
 	const host = "4:memory:/init\n3:pids:/same\n2:cpu,cpuacct:/kind/init\n1:name=systemd:/\n0::/init.scope\n"
 	const pod = "4:memory:/pod\n3:pids:/same\n2:cpu,cpuacct:/kind/pod\n1:name=systemd:/pod\n0::/pod\n"
 	want := []string{"/sys/fs/cgroup/cpu,cpuacct/init", "/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified/init.scope"}
-	if got := cgroupsToJoin(host, pod, parseMounts(sampleMounts)); !slices.Equal(got, want) {
+	if got := cgroupsToJoin(host, pod, sampleTable(t)); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -112,7 +122,8 @@ func TestHelperErrorKeepsItsKind(t *testing.T) {
 	}
 }
 
-func FuzzParseMounts(f *testing.F) {
-	f.Add(sampleMounts, "0::/a\n")
-	f.Fuzz(func(_ *testing.T, table, cgroups string) { cgroupsToJoin(cgroups, "", parseMounts(table)) })
+func FuzzCgroupsToJoin(f *testing.F) {
+	mounts := sampleTable(f)
+	f.Add("0::/a\n")
+	f.Fuzz(func(_ *testing.T, cgroups string) { cgroupsToJoin(cgroups, "", mounts) })
 }

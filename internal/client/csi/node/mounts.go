@@ -6,12 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -34,26 +34,18 @@ type mountTable []mount
 
 // readMounts accesses no mounted volume, so it works despite dead and hung mounts.
 func readMounts() (mountTable, error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
+	list, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
-	return parseMounts(string(text)), nil
+	return newMountTable(list), nil
 }
 
-func parseMounts(text string) (table mountTable) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`, `\043`, "#")
-	for line := range strings.SplitSeq(text, "\n") {
-		before, after, _ := strings.Cut(line, " - ")
-		place, super := strings.Split(before, " "), strings.Split(after, " ")
-		if len(place) < 6 || len(super) < 3 {
-			continue
-		}
-		var major, minor uint32
-		_, _ = fmt.Sscanf(place[2], "%d:%d", &major, &minor) // A failure leaves 0:0, which matches no device.
+func newMountTable(list []*mountinfo.Info) (table mountTable) {
+	for _, m := range list {
 		table = append(table, mount{
-			dir: unescape.Replace(place[4]), root: unescape.Replace(place[3]), device: unix.Mkdev(major, minor),
-			fsType: super[0], source: unescape.Replace(super[1]), superOptions: strings.Split(super[2], ","),
+			dir: m.Mountpoint, root: m.Root, device: unix.Mkdev(uint32(m.Major), uint32(m.Minor)),
+			fsType: m.FSType, source: m.Source, superOptions: strings.Split(m.VFSOptions, ","),
 		})
 	}
 	return table
