@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/textfile"
 )
 
@@ -181,27 +182,10 @@ func save(dir string, key *ecdsa.PrivateKey, keyName, certName string, certs []b
 // writeFile replaces a file, mode 0600, in one step and durably.
 func writeFile(dir, name string, data []byte) error {
 	path := filepath.Join(dir, name)
-	f, err := os.CreateTemp(dir, "."+name+".*") // mode 0600
-	if err != nil {
+	if err := host.WriteUserFile(path, data, 0o600); err != nil {
 		return fileError("write "+path, err)
 	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		os.Remove(f.Name())
-		return fileError("write "+path, err)
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return fileError("write "+path, err)
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return nil
 }
 
 func readFile(name string) ([]byte, error) {

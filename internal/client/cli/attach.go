@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/replay"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
@@ -503,9 +504,8 @@ func writeAttachment(at Attachment) error {
 	if err != nil {
 		return err
 	}
-	tmp := AttachFile(at.Volume) + ".tmp"
-	if err := os.WriteFile(tmp, append(b, '\n'), 0o600); err != nil {
+	if err := host.WriteFile(AttachFile(at.Volume), append(b, '\n')); err != nil {
 		return fmt.Errorf("record attachment: %w", err)
 	}
-	return os.Rename(tmp, AttachFile(at.Volume))
+	return nil
 }

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
@@ -143,22 +143,12 @@ func (a *App) backupCluster(cmd *cobra.Command, path string) error {
 	if err := checkReplaceable(path, all.Bytes()); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
-	if err != nil {
+	err = host.WriteUserFile(path, all.Bytes(), 0o600)
+	if failed, ok := errors.AsType[*os.PathError](err); ok && failed.Op == "open" {
 		return fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
-	}
-	size := all.Len()
-	_, err = all.WriteTo(f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name())
+	} else if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	a.Hint("%s: %s; it contains the key of the cluster's CA, so keep it secret", path, client.FormatSize(int64(size)))
+	a.Hint("%s: %s; it contains the key of the cluster's CA, so keep it secret", path, client.FormatSize(int64(all.Len())))
 	return nil
 }

@@ -1,13 +1,13 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 	"github.com/atollstore/atoll/python"
 )
@@ -87,16 +87,8 @@ func putPython(dir, name string, text []byte) (string, error) {
 		return "", fmt.Errorf("create directory for the module: %w", err)
 	}
 	path := filepath.Join(dir, name)
-	tmp, err := os.CreateTemp(dir, ".curvefs-")
-	if err != nil {
+	if err := host.WriteUserFile(path, text, 0o644); err != nil {
 		return "", fmt.Errorf("write %s: %w", path, err)
-	}
-	_, err = tmp.Write(text)
-	if err = errors.Join(err, tmp.Chmod(0o644), tmp.Close()); err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		return "", errors.Join(fmt.Errorf("write %s: %w", path, err), RemoveIfThere(tmp.Name()))
 	}
 	return path, nil
 }

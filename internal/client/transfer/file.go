@@ -7,11 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"runtime"
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/formats/rbdstream"
 )
 
@@ -198,36 +197,8 @@ func (f *File) mark(m mark) error {
 		return fmt.Errorf("keep place of export: %w", err)
 	}
 	f.last = f.pos
-	return replaceFile(f.path+".resume", b)
-}
-
-// replaceFile writes a small file so that a crash leaves the old or the new one.
-func replaceFile(path string, b []byte) error {
-	tmp, err := os.OpenFile(path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return writeErr(path, err)
-	}
-	_, err = tmp.Write(b)
-	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return writeErr(path, err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return writeErr(path, err)
-	}
-	return syncDir(path)
-}
-
-// syncDir makes the names in a file's directory durable.
-func syncDir(path string) error {
-	if runtime.GOOS == "windows" { // which refuses to flush a directory that is open for reading
-		return nil
-	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return writeErr(path, err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return writeErr(path, err)
+	if err := host.WriteFile(f.path+".resume", b); err != nil {
+		return writeErr(f.path+".resume", err)
 	}
 	return nil
 }
@@ -352,7 +323,10 @@ func (f *File) complete() error {
 	if err := f.f.Sync(); err != nil {
 		return writeErr(f.path, err)
 	}
-	return syncDir(f.path)
+	if err := host.SyncName(f.path); err != nil {
+		return writeErr(f.path, err)
+	}
+	return nil
 }
 
 func (f *File) close() error {

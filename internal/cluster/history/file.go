@@ -60,9 +60,5 @@ func store(path string, encoded []byte, wantFree int64) error {
 	if free := int64(disk.Bavail) * int64(disk.Bsize); free < wantFree {
 		return fmt.Errorf("%s are free: %w", atoll.FormatSize(free), atoll.ErrNoSpace)
 	}
-	if err := host.WriteFile(path, encoded); err != nil {
-		_ = os.Remove(path + ".tmp") // The write's error is the one to report.
-		return err
-	}
-	return nil
+	return host.WriteFile(path, encoded)
 }

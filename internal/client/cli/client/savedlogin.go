@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 const savedLoginVersion = 1
@@ -58,16 +59,9 @@ func (a *App) SaveLogin(user, password string) error {
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)
 	}
-	var f *os.File
 	if err == nil {
-		f, err = os.CreateTemp(filepath.Dir(path), "new-") // Its mode is 0600.
-	}
-	if err == nil {
-		err = errors.Join(json.NewEncoder(f).Encode(SavedLogin{savedLoginVersion, a.server(), user, password}), f.Sync(), f.Close())
-		if err == nil {
-			err = os.Rename(f.Name(), path)
-		}
-		_ = os.Remove(f.Name()) // It is still there only after an error.
+		text, _ := json.Marshal(SavedLogin{savedLoginVersion, a.server(), user, password}) // Numbers and strings cannot fail.
+		err = host.WriteUserFile(path, append(text, '\n'), 0o600)
 	}
 	if err != nil {
 		return api.WithHint(fmt.Errorf("save the login: %v: %w", err, atoll.ErrIO), `"atoll login --print" saves nothing`)

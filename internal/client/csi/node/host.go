@@ -20,6 +20,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // A container's end kills all processes in its cgroups and its PID namespace, and removes its
@@ -91,7 +92,7 @@ func (s *Service) install() error {
 	s.o.Env = append(slices.Clone(s.o.Env), "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
 	for variable, content := range s.o.Files {
 		path := s.copyOf(variable)
-		if err := replaceFile(path, bytes.NewReader(content), 0o600); err != nil {
+		if err := host.WriteFile(path, content); err != nil {
 			return err
 		}
 		s.o.Env = append(s.o.Env, variable+"="+path)
@@ -105,7 +106,7 @@ func (s *Service) install() error {
 		return err
 	}
 	defer program.Close()
-	return replaceFile(s.program(), program, 0o700)
+	return host.ReplaceFile(s.program(), program, 0o700)
 }
 
 // checksum returns the hash of a file, nil if it cannot be read.

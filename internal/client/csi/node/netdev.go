@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
@@ -85,7 +86,7 @@ func updateUtab(ctx context.Context, path, id string, mounts mountTable) error {
 	if bytes.Equal(old, fresh.Bytes()) {
 		return nil
 	}
-	if err := replaceFile(path, &fresh, 0o644); err != nil {
+	if err := host.ReplaceFile(path, &fresh, 0o644); err != nil {
 		return err
 	}
 	return os.WriteFile(path+".event", nil, 0o644) // This notifies later versions.

@@ -3,16 +3,15 @@
 package node
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/client/csi/driver"
 )
 
@@ -92,23 +91,10 @@ func (v *volume) save() error {
 	v.Format = recordFormat
 	text, err := json.Marshal(v)
 	if err == nil {
-		err = replaceFile(v.file(recordFile), bytes.NewReader(text), 0o600)
+		err = host.WriteFile(v.file(recordFile), text)
 	}
 	if err != nil {
 		return fmt.Errorf("record volume %s: %w", v.ID, err)
 	}
 	return nil
-}
-
-// replaceFile writes a file so that others see either the old one or all of the new one.
-func replaceFile(path string, content io.Reader, mode os.FileMode) error {
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, content)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), path)
 }
