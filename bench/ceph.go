@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+	"uuid"
 
 	"github.com/atollstore/atoll/e2e/rig"
 )
@@ -121,7 +121,7 @@ func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 	if c.hosts != nil {
 		address, network = c.hosts[0].Addr, "public_network = "+rig.Network
 	}
-	id, monitor, monitorMap := newUUID(), fmt.Sprintf("[v2:%s:%d]", address, port), filepath.Join(c.dir, "monmap")
+	id, monitor, monitorMap := uuid.New().String(), fmt.Sprintf("[v2:%s:%d]", address, port), filepath.Join(c.dir, "monmap")
 	err = errors.Join(os.MkdirAll(filepath.Join(c.dir, "mon.a"), 0o700),
 		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings, network, cmp.Or(c.disks, cephOnSSDs)), 0o600))
 	if err != nil {
@@ -143,7 +143,7 @@ func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 
 func (c *cephCluster) startOSD(ctx context.Context, index int, size int64) error {
 	number := strconv.Itoa(index)
-	id, dir := newUUID(), filepath.Join(c.dir, "osd."+number)
+	id, dir := uuid.New().String(), filepath.Join(c.dir, "osd."+number)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
@@ -193,10 +193,4 @@ func (c *cephCluster) run(ctx context.Context, program string, args ...string) e
 
 func (c *cephCluster) image(name string, size int64) fioDisk {
 	return fioDisk{args: []string{"--ioengine=rbd", "--clientname=admin", "--pool=rbd", "--rbdname=" + name}, env: c.env(), size: size, pids: c.pids}
-}
-
-func newUUID() string {
-	id := make([]byte, 16)
-	_, _ = rand.Read(id) // it never fails
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 }

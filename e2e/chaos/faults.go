@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // StartAll starts every server that does not run, at once: controllers wait for
@@ -180,7 +182,7 @@ func flip(path string, rng *rand.Rand) (bool, error) {
 	if _, err := f.ReadAt(p, off); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
-	if allZero(p) {
+	if host.AllZero(p) {
 		return false, nil
 	}
 	bit := rng.IntN(8 * blockBytes)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
@@ -351,19 +352,10 @@ var errForeign = errors.New("holds what nobody wrote there")
 func readStamp(p []byte, seed uint64, block int) (uint64, error) {
 	sum := uint64(crc32.ChecksumIEEE(p[32:]))<<32 | uint64(crc32.ChecksumIEEE(p[:24]))
 	switch {
-	case allZero(p):
+	case host.AllZero(p):
 		return 0, nil
 	case binary.LittleEndian.Uint64(p[24:]) != sum, binary.LittleEndian.Uint64(p) != uint64(block)+1, binary.LittleEndian.Uint64(p[16:]) != seed:
 		return 0, fmt.Errorf("block %d %w: %x", block, errForeign, p[:32])
 	}
 	return binary.LittleEndian.Uint64(p[8:]), nil
-}
-
-func allZero(p []byte) bool {
-	for _, b := range p {
-		if b != 0 {
-			return false
-		}
-	}
-	return true
 }

@@ -3,7 +3,6 @@ package rbd_test
 import (
 	"bufio"
 	"bytes"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -89,7 +89,7 @@ func start(t *testing.T) *ceph {
 		}
 	}
 	port := freePort(t)
-	cluster, osd := uuid(), uuid()
+	cluster, osd := uuid.New().String(), uuid.New().String()
 	text := fmt.Sprintf(conf, cluster, port, dir, port+1, port+14)
 	if err := os.WriteFile(c.conf(), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -110,12 +110,6 @@ func start(t *testing.T) *ceph {
 }
 
 func (c *ceph) conf() string { return filepath.Join(c.dir, "ceph.conf") }
-
-func uuid() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:])
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
-}
 
 // freePort finds the first of 15 ports that nobody listens on.
 func freePort(t *testing.T) int {

@@ -126,9 +126,9 @@ func (c *Client) startDiscovery() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for pause := discoverAfter; retry.Sleep(ctx, pause) == nil; pause = min(2*pause, discoverEvery) {
+		for backoff := retry.NewBackoff(discoverAfter, discoverEvery); backoff.Wait(ctx) == nil; {
 			if err := c.Discover(ctx); err == nil {
-				pause = discoverEvery
+				backoff = retry.NewBackoff(discoverEvery, discoverEvery)
 			} else if errors.Is(err, atoll.ErrDenied) {
 				return
 			}

@@ -278,7 +278,7 @@ func verifyPiece(f *os.File, off, n int64, want pieceSum) error {
 	if _, err := f.ReadAt(b.Bytes(), off); err != nil {
 		return fmt.Errorf("verify %s at %d: %v: %w", f.Name(), off, err, atoll.ErrIO)
 	}
-	if want.off < 0 && isZeroLong(b.Bytes()) || want.off >= 0 && crc32.Checksum(b.Bytes(), castagnoli) == want.crc {
+	if want.off < 0 && host.AllZero(b.Bytes()) || want.off >= 0 && crc32.Checksum(b.Bytes(), castagnoli) == want.crc {
 		return nil
 	}
 	return fmt.Errorf("verify %s: the %d bytes at %d are not those that were written: %w", f.Name(), n, off, atoll.ErrCorrupt)

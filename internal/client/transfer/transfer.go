@@ -236,14 +236,3 @@ func writeErr(path string, err error) error {
 	}
 	return fmt.Errorf("write %s: %v: %w", path, err, atoll.ErrIO)
 }
-
-func isZeroLong(p []byte) bool {
-	for len(p) > 0 {
-		n := min(len(p), len(zeros))
-		if !isZero(p[:n]) {
-			return false
-		}
-		p = p[n:]
-	}
-	return true
-}

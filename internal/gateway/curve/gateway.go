@@ -14,6 +14,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Backend is the part of the control API that the gateway stands on. The context of each call has
@@ -291,5 +292,5 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 // that its sender can reach this machine's Unix sockets.
 func isLocal(r *http.Request) bool {
 	addr := r.RemoteAddr
-	return addr == "" || addr == "@" || strings.HasPrefix(addr, "/") || strings.HasPrefix(addr, "127.") || strings.HasPrefix(addr, "[::1]")
+	return addr == "" || addr == "@" || strings.HasPrefix(addr, "/") || atoll.Loopback(addr)
 }

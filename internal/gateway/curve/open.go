@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/url"
 	"strings"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // open tells where a volume's data are served, after making sure that they are.
@@ -61,7 +63,7 @@ func reachable(urls []string, in *call) []string {
 		switch {
 		case p.Hostname() == "" || ip != nil && ip.IsUnspecified():
 			p.Host = withHost(in.host, p.Port())
-		case ip != nil && ip.IsLoopback() && !in.local:
+		case atoll.Loopback(p.Hostname()) && !in.local:
 			continue
 		}
 		out = append(out, p.String())

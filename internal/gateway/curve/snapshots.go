@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -120,7 +121,7 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 	if !known {
 		name = "unknown"
 	}
-	out := answer{"RequestId": newUUID()}
+	out := answer{"RequestId": uuid.NewV4().String()}
 	var distrust error // It is set if the login has failed.
 	err := act.check(q, known)
 	if err == nil {

@@ -3,8 +3,8 @@ package curve
 import (
 	"crypto/rand"
 	"encoding/binary"
-	"encoding/hex"
 	"strings"
+	"uuid"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
@@ -27,31 +27,23 @@ func packUUID(medium string, kind byte, num uint64) string {
 	if err != nil {
 		return ""
 	}
-	m, b := uint64(id), [16]byte{}
+	m, b := uint64(id), uuid.UUID{}
 	binary.BigEndian.PutUint64(b[0:], m>>16<<16|0x8000|m>>4&0xfff)
 	binary.BigEndian.PutUint64(b[8:], num&(1<<numberBits-1))
 	b[8] = 0x80 | byte(m&0xf)<<2 | kind&1
-	return dashed(hex.EncodeToString(b[:]))
+	return b.String()
 }
 
 // unpackUUID is the inverse of packUUID; ok is false for other UUIDs.
-func unpackUUID(uuid string, kind byte) (medium string, num uint64, ok bool) {
-	b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
-	if err != nil || len(b) != 16 || !strings.EqualFold(uuid, dashed(hex.EncodeToString(b))) || b[6]>>4 != 8 || b[8]&0xc3 != 0x80|kind {
+func unpackUUID(text string, kind byte) (medium string, num uint64, ok bool) {
+	b, err := uuid.Parse(text)
+	if err != nil || !strings.EqualFold(text, b.String()) || b[6]>>4 != 8 || b[8]&0xc3 != 0x80|kind {
 		return "", 0, false
 	}
-	high := binary.BigEndian.Uint64(b)
+	high := binary.BigEndian.Uint64(b[:])
 	m := high>>16<<16 | high&0xfff<<4 | uint64(b[8]>>2&0xf)
 	num = binary.BigEndian.Uint64(b[8:]) & (1<<numberBits - 1)
 	return atoll.MediumID(m).String(), num, m != 0
-}
-
-// newUUID makes a random one.
-func newUUID() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return dashed(hex.EncodeToString(b[:]))
 }
 
 // newNumber makes the random number of a task.

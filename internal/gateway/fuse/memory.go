@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // A mount's requests draw on the server's memory through two windows. A large READ waits in one before it gets its
@@ -93,10 +94,8 @@ func (s *responder) limitNodes(ctx context.Context) {
 		if canPrune && held > limit {
 			s.prune(ctx, held-limit*7/8)
 		}
-		select {
-		case <-ctx.Done():
+		if retry.Sleep(ctx, prunePause) != nil {
 			return
-		case <-time.After(prunePause):
 		}
 		select {
 		case <-ctx.Done():

@@ -10,6 +10,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -196,7 +197,8 @@ func (r *raw) invalidate(ch fs.Change) {
 
 // insist calls done until it says so, for so long at most.
 func (r *raw) insist(most time.Duration, done func() bool) {
-	for pause := 20 * time.Microsecond; !done() && most > 0 && r.life.Err() == nil; pause = min(2*pause, 10*time.Millisecond) {
+	for backoff := retry.NewBackoff(20*time.Microsecond, 10*time.Millisecond); !done() && most > 0 && r.life.Err() == nil; {
+		pause := backoff.Next()
 		<-time.After(pause)
 		most -= pause
 	}

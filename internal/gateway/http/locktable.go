@@ -1,7 +1,6 @@
 package http
 
 import (
-	"crypto/rand"
 	"fmt"
 	nethttp "net/http"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
@@ -132,10 +132,7 @@ func (t *lockTable) add(l *lock) error {
 		return fmt.Errorf("too many locks: a user may have %d, a server %d, and a file system %d shared ones: %w",
 			maxUserLocks, maxLocks, maxSharedLocks, atoll.ErrNoSpace)
 	}
-	var id [16]byte
-	rand.Read(id[:])
-	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80 // These bits mark a random UUID.
-	l.token = fmt.Sprintf("opaquelocktoken:%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	l.token = "opaquelocktoken:" + uuid.NewV4().String()
 	l.hold.expiry = time.AfterFunc(time.Until(l.expires), t.removeExpired)
 	t.locks = append(t.locks, l)
 	return nil

@@ -100,7 +100,7 @@ func (q *request) page(p place) error {
 		v.Rows = append(v.Rows, r)
 		return nil
 	})
-	v.Foot = fmt.Sprintf("%d entries, %s", len(v.Rows), humanSize(total))
+	v.Foot = fmt.Sprintf("%d entries, %s", len(v.Rows), atoll.HumanSize(total))
 	if err == errEnough {
 		v.Foot, err = fmt.Sprintf("the first %d entries", maxRows), nil
 	}
@@ -148,7 +148,7 @@ func (q *request) row(ch child) (row, error) {
 		}
 		r.Icon, r.Note = "↪", "→ "+to
 	case files.TypeFile:
-		r.Size = humanSize(ch.attr.Size)
+		r.Size = atoll.HumanSize(ch.attr.Size)
 	default:
 		r.Icon, r.Link = "◦", ""
 	}
@@ -205,16 +205,4 @@ func (q *request) history(v *view) error {
 		v.Versions = append(v.Versions, crumb{name + ", " + day(x.Time), files.Address(medium+"@"+x.Name, q.path)})
 	}
 	return nil
-}
-
-// humanSize writes a size with three significant digits.
-func humanSize(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, unit := float64(n)/1024, 0
-	for f >= 999.5 && unit < 4 {
-		f, unit = f/1024, unit+1
-	}
-	return fmt.Sprintf("%.3g %ciB", f, "KMGTP"[unit])
 }

@@ -169,7 +169,7 @@ func (c *conn) wakeAnnouncer(pattern []byte) {
 
 // runAnnouncer locates the subscribers' masters after each change, until no subscriber is left.
 func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, again func()) {
-	pause := announcePause
+	backoff := retry.NewBackoff(announcePause, maxAnnouncePause)
 	for audience := make(chan []string, 1); ; {
 		select {
 		case <-changed:
@@ -182,16 +182,18 @@ func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, agai
 		case users = <-audience:
 		case <-ctx.Done():
 		}
-		longer := min(2*pause, maxAnnouncePause)
-		pause = announcePause
+		located := true
 		for _, user := range users {
 			if _, err := s.locate(user, s.o.Topology.Monitored, false); err != nil {
 				s.log.Debug("masters not located", "user", user, "err", err)
-				pause = longer
+				located = false
 				again()
 			}
 		}
-		if len(users) == 0 || retry.Sleep(ctx, pause) != nil {
+		if located {
+			backoff.Reset()
+		}
+		if len(users) == 0 || backoff.Wait(ctx) != nil {
 			return
 		}
 	}

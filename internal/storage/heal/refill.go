@@ -56,13 +56,11 @@ func (h *Healer) refill(ctx context.Context, id atoll.NodeID, node Node) {
 		generation: h.opts.Catalog.State().Nodes[id].Counter.Complete,
 	}
 	defer r.report(nil)
-	for pause := refillIdle; h.opts.Local()[id] == node; {
+	for backoff := retry.NewBackoff(refillIdle, refillRetryMax); h.opts.Local()[id] == node; {
 		if r.step(ctx) {
-			pause = refillIdle
-		} else {
-			pause = min(2*pause, refillRetryMax)
+			backoff.Reset()
 		}
-		if retry.Sleep(ctx, pause) != nil {
+		if backoff.Wait(ctx) != nil {
 			return
 		}
 	}
