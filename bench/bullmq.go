@@ -39,7 +39,7 @@ func (b *versionsBench) bullmq(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(b.bullmqRounds(ctx, program, redisServer{port + 5, c.cmd.Process.Pid}, theirs), c.remove())
+	return errors.Join(b.bullmqRounds(ctx, program, redisServer{port + 5, c.process.Pid()}, theirs), c.remove())
 }
 
 func (b *versionsBench) bullmqRounds(ctx context.Context, program string, ours, theirs redisServer) error {

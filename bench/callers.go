@@ -85,12 +85,9 @@ func compile(ctx context.Context, dir string) (string, error) {
 
 // output runs a program that prints one number.
 func output(ctx context.Context, name string, args ...string) (float64, error) {
-	var text strings.Builder
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = &text
-	out, err := cmd.Output()
+	out, err := capture(exec.CommandContext(ctx, name, args...))
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w: %s", filepath.Base(args[0]), err, text.String())
+		return 0, err
 	}
 	return strconv.ParseFloat(strings.TrimSpace(string(out)), 64)
 }

@@ -88,7 +88,7 @@ func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workl
 	traces, used := make([][]byte, len(d.servers)), make([]time.Duration, len(d.servers))
 	var group errgroup.Group
 	for i, s := range d.servers {
-		used[i] = -cpu(s.cmd.Process.Pid)
+		used[i] = -cpu(s.process.Pid())
 		group.Go(func() (err error) {
 			traces[i], err = s.sampleSerialParts(ctx, r.second)
 			return err
@@ -96,7 +96,7 @@ func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workl
 	}
 	operations, err := r.loadForCeiling(ctx, d, row)
 	for i, s := range d.servers {
-		used[i] += cpu(s.cmd.Process.Pid)
+		used[i] += cpu(s.process.Pid())
 	}
 	if err = errors.Join(err, group.Wait()); err != nil {
 		return err

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,7 +33,7 @@ type cluster struct {
 	args     []string
 	env      []string
 	demo     bool // The server is a demo, which can delay its disks.
-	cmd      *exec.Cmd
+	process  *rig.Process
 	client   *api.Client
 }
 
@@ -95,17 +94,17 @@ func (c *cluster) start(ctx context.Context) error {
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one.
 	cmd.Env = append(cmd.Env, c.env...)
-	if err := c.host.within(cmd.Start); err != nil {
+	if err := c.host.within(func() (err error) { c.process, err = rig.Start(cmd); return err }); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)
 	}
-	c.cmd = cmd
 	starting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	return untilOK(starting, time.Minute, func(ctx context.Context) error {
-		var ended unix.Siginfo
-		if unix.Waitid(unix.P_PID, cmd.Process.Pid, &ended, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == nil && ended.Signo != 0 {
+		select {
+		case <-c.process.Done():
 			cancel()
 			return fmt.Errorf("%s ended at its start", c.bin)
+		default:
 		}
 		resp, err := c.client.Get(ctx, "/healthz")
 		if err != nil {
@@ -121,18 +120,13 @@ func (c *cluster) start(ctx context.Context) error {
 
 // stop ends the server in order.
 func (c *cluster) stop() error {
-	if c.cmd == nil {
+	if c.process == nil {
 		return nil
 	}
-	cmd := c.cmd
-	c.cmd = nil
+	process := c.process
+	c.process = nil
 	c.client.Close()
-	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		return fmt.Errorf("stop the server: %w", err)
-	}
-	late := time.AfterFunc(30*time.Second, func() { _ = cmd.Process.Kill() })
-	defer late.Stop()
-	if err := cmd.Wait(); err != nil {
+	if err := process.Stop(30 * time.Second); err != nil {
 		return fmt.Errorf("the server ended: %w", err)
 	}
 	return nil
@@ -194,17 +188,19 @@ func (c *cluster) run(ctx context.Context, args ...string) error {
 }
 
 // written returns how many bytes the server has given to the disk.
-func (c *cluster) written() (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", c.cmd.Process.Pid))
+func (c *cluster) written() (int64, error) { return procValue(c.process.Pid(), "io", "write_bytes") }
+
+// procValue returns the number in the line "name: number" of a process's file in /proc.
+func procValue(pid int, file, name string) (n int64, err error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	if err != nil {
-		return 0, fmt.Errorf("bytes written by the server: %w", err)
+		return 0, err
 	}
-	for line := range strings.Lines(string(text)) {
-		if v, ok := strings.CutPrefix(line, "write_bytes: "); ok {
-			return strconv.ParseInt(strings.TrimSpace(v), 10, 64)
-		}
+	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
+	if _, err := fmt.Sscan(rest, &n); err != nil {
+		return 0, fmt.Errorf("the kernel does not count %s: %w", name, err)
 	}
-	return 0, errors.New("bytes written by the server: the kernel does not count them")
+	return n, nil
 }
 
 // gauge returns the value of a metric, 0 if there is none of that name.

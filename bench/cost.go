@@ -35,7 +35,7 @@ func (r *comparison) startCost(ctx context.Context, v binary) (measureFunc, erro
 		return nil, err
 	}
 	r.pids = append(r.pids, d.pids()...)
-	primary, object := d.primary().cmd.Process.Pid, make([]byte, r.size)
+	primary, object := d.primary().process.Pid(), make([]byte, r.size)
 	_, _ = rand.Read(object) // It never fails.
 	transfer := func(ctx context.Context, row workload, _ time.Duration) (sample, error) {
 		var err error

@@ -105,7 +105,7 @@ func (d *deployment) primary() *cluster { return d.servers[0] }
 
 func (d *deployment) pids() (pids []int) {
 	for _, s := range d.servers {
-		pids = append(pids, s.cmd.Process.Pid)
+		pids = append(pids, s.process.Pid())
 	}
 	return pids
 }

@@ -7,10 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,7 +38,7 @@ func (b *versionsBench) keys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k := keysBench{b: b, c: c, addr: addr, server: redisServer{port, c.cmd.Process.Pid}}
+	k := keysBench{b: b, c: c, addr: addr, server: redisServer{port, c.process.Pid()}}
 	return errors.Join(k.run(ctx, max(manyKeys/int(b.scale), 2*fewKeys)), c.remove())
 }
 
@@ -108,17 +106,8 @@ func (k *keysBench) speeds(ctx context.Context, n int) (rates [len(keyTests)]flo
 
 // memory returns the most memory that a server has had, in MB.
 func memory(c *cluster) float64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.cmd.Process.Pid))
-	if err != nil {
-		return 0
-	}
-	for line := range strings.Lines(string(text)) {
-		if v, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-			kb, _ := strconv.ParseFloat(strings.Fields(v)[0], 64)
-			return kb / 1024
-		}
-	}
-	return 0
+	kib, _ := procValue(c.process.Pid(), "status", "VmHWM") // A kernel that does not count shows as zero.
+	return float64(kib) / 1024
 }
 
 // fill writes the keys [from, to) through four connections.

@@ -61,7 +61,7 @@ func (b *versionsBench) mimei(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, atoll("umount", dir)) }()
-	m := mimeiBench{client, me.Sid, mid, dir, max(512<<20/b.scale, 16*slice), make([]byte, slice), c.cmd.Process.Pid}
+	m := mimeiBench{client, me.Sid, mid, dir, max(512<<20/b.scale, 16*slice), make([]byte, slice), c.process.Pid()}
 	for i := range m.data {
 		m.data[i] = byte(rand.Uint32())
 	}

@@ -252,14 +252,9 @@ func (c *cluster) address() string { return c.host.ip() + ":" + strconv.Itoa(c.p
 
 // kill ends the server as a crash would.
 func (c *cluster) kill() error {
-	if c.cmd == nil {
-		return nil
+	if c.process != nil {
+		c.process.Kill()
+		c.process = nil
 	}
-	cmd := c.cmd
-	c.cmd = nil
-	if err := cmd.Process.Kill(); err != nil {
-		return fmt.Errorf("kill the server: %w", err)
-	}
-	_ = cmd.Wait() // The error only reports the signal.
 	return nil
 }

@@ -53,7 +53,7 @@ func (b *versionsBench) redis(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, stop())
 	}
-	mine := redisServer{ours, c.cmd.Process.Pid}
+	mine := redisServer{ours, c.process.Pid()}
 	return errors.Join(b.redisRounds(ctx, mine, theirs), c.remove(), stop())
 }
 

@@ -220,10 +220,8 @@ type storeUsage struct {
 func (s *objectStore) usage() storeUsage {
 	u := storeUsage{client: cpu(os.Getpid()), servers: cpu(s.pids...)}
 	for _, pid := range s.pids {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)) // A kernel that does not count shows as zeros.
-		var read, written int64
-		_, counters, _ := strings.Cut(string(text), "read_bytes:")
-		_, _ = fmt.Sscanf(counters, "%d\nwrite_bytes: %d", &read, &written)
+		read, _ := procValue(pid, "io", "read_bytes") // A kernel that does not count shows as zeros.
+		written, _ := procValue(pid, "io", "write_bytes")
 		u.read, u.written = u.read+read, u.written+written
 	}
 	return u

@@ -7,11 +7,10 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	iofs "io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,6 +18,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
+	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -57,31 +57,18 @@ func runAll(m *testing.M) int {
 			return 1
 		}
 	}
-	build := exec.Command("go", "build", "-ldflags=-w", "-o", atollPath, "../cmd/atoll")
-	built := os.Getenv("ATOLL_BINARY")
-	if built != "" {
-		build = exec.Command("cp", built, atollPath)
+	built, err := rigtest.Program(dir)
+	if err == nil && built != atollPath {
+		err = exec.Command("cp", built, atollPath).Run()
 	}
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "build the program: %v\n%s", err, out)
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "get the program %s: %v\n", built, err)
 		return 1
 	}
 	return m.Run()
 }
 
-// touchSources looks at the program's sources, so that "go test" knows that the
-// result depends on them and does not repeat an old one. It has to be called
-// from within a test.
-var touchSources = sync.OnceValue(func() error {
-	for _, dir := range []string{"../cmd", "../internal", "../web"} {
-		err := filepath.WalkDir(dir, func(_ string, _ iofs.DirEntry, err error) error { return err })
-		if err != nil {
-			return fmt.Errorf("look at the sources: %w", err)
-		}
-	}
-	return nil
-})
+var touchSources = sync.OnceValue(func() error { return rigtest.TouchSources("..") })
 
 // rounds is how often a test that crashes things does it.
 func rounds(short, long int) int {
@@ -262,10 +249,10 @@ func newServer(t *testing.T, args ...string) *server {
 	port := freePorts(t, 4)
 	s := &server{t: t, program: atollPath, dir: dir, data: filepath.Join(dir, "d"), port: port, nbd: fmt.Sprintf("127.0.0.1:%d", port+3), log: &syncBuffer{}}
 	s.args = []string{"server", "--data", s.data, "--listen", s.api(), "--spare", "1"}
-	if !contains(args, "--nbd") {
+	if !slices.Contains(args, "--nbd") {
 		s.args = append(s.args, "--nbd", s.nbd)
 	}
-	if !contains(args, "--redis") {
+	if !slices.Contains(args, "--redis") {
 		s.args = append(s.args, "--redis", "none")
 	}
 	s.args = rig.Override(append(s.args, args...))
@@ -281,15 +268,6 @@ func newServer(t *testing.T, args ...string) *server {
 	return s
 }
 
-func contains(all []string, s string) bool {
-	for _, a := range all {
-		if a == s {
-			return true
-		}
-	}
-	return false
-}
-
 // startServer starts a whole cluster in one process.
 func startServer(t *testing.T, args ...string) *server {
 	t.Helper()
@@ -303,39 +281,15 @@ func (s *server) api() string { return fmt.Sprintf("127.0.0.1:%d", s.port) }
 // start starts the process and returns when it says READY=1, as to systemd.
 func (s *server) start() {
 	s.t.Helper()
-	path := filepath.Join(s.dir, "notify")
-	_ = os.Remove(path)
-	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	begin := time.Now()
-	s.spawn("NOTIFY_SOCKET=" + path)
-	go func(done chan struct{}) {
-		<-done
-		l.Close()
-	}(s.done)
-	ready := make(chan struct{})
-	go func() {
-		buf := make([]byte, 4096)
-		for {
-			n, err := l.Read(buf)
-			if err != nil {
-				return
-			}
-			if strings.Contains(string(buf[:n]), "READY=1") {
-				close(ready)
-			}
-		}
-	}()
-	select {
-	case <-ready:
-		s.took = time.Since(begin)
-	case <-s.done:
-		s.t.Fatalf("the server ended at start: %v\n%s", s.wait, s.log.tail(20))
-	case <-time.After(patience):
-		s.t.Fatalf("the server is not ready after %v\n%s", patience, s.log.tail(40))
+	err := rig.AwaitReady(context.Background(), filepath.Join(s.dir, "notify"), func(env ...string) (<-chan struct{}, error) {
+		s.spawn(env...)
+		return s.done, nil
+	})
+	if err != nil {
+		s.t.Fatalf("start the server: %v\n%s", err, s.log.tail(40))
 	}
+	s.took = time.Since(begin)
 }
 
 // spawn starts the process and does not wait.

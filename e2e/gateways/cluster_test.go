@@ -5,8 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"errors"
 	"fmt"
-	iofs "io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
+	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
@@ -72,7 +73,10 @@ func startCluster(t *testing.T) *cluster {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	c := &cluster{dir: dir}
-	program := build(t, dir)
+	program, err := rigtest.Program(dir)
+	if err := errors.Join(err, rigtest.TouchSources("../..")); err != nil {
+		t.Fatal(err)
+	}
 	c.store = c.start(t, program, "store", "--roles", "controller,node", "--spare", "0", "--disk-limit", "4G")
 	join := func(name, env string, flags ...string) *server {
 		token := must(t, c.store.root.Cluster.CreateToken, &atollv1.CreateTokenRequest{}).Token
@@ -85,27 +89,6 @@ func startCluster(t *testing.T) *cluster {
 	c.entry, c.a, c.b = join("entry", entryProgram), join("a", primaryProgram), join("b", primaryProgram, limit...)
 	c.owner, c.other = c.addUserWithKey(t, "anna"), c.addUserWithKey(t, "bert")
 	return c
-}
-
-// build compiles the program, unless ATOLL_BINARY names it. It lists the sources so that "go test" does not reuse
-// a result after they have changed.
-func build(t *testing.T, dir string) string {
-	given := os.Getenv("ATOLL_BINARY")
-	if given != "" {
-		return given
-	}
-	for _, tree := range []string{"../../cmd", "../../internal"} {
-		if err := filepath.WalkDir(tree, func(_ string, _ iofs.DirEntry, err error) error { return err }); err != nil {
-			t.Fatal(err)
-		}
-	}
-	program := filepath.Join(dir, "atoll")
-	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", program, "../../cmd/atoll")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build the program: %v\n%s", err, out)
-	}
-	return program
 }
 
 // start runs a server on which every gateway asks for credentials, and waits until it is ready.

@@ -1,10 +1,9 @@
 package guest_test
 
 import (
-	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,7 +24,7 @@ type server struct {
 	api     string
 	nbd     string   // on TCP
 	args    []string // These flags follow the others, and override them.
-	cmd     *exec.Cmd
+	process *rig.Process
 	log     tail
 	started time.Duration
 }
@@ -75,52 +74,32 @@ func (s *server) start() {
 
 // launch runs the server, and returns a function that waits until it is ready.
 func (s *server) launch() (wait func()) {
-	s.t.Helper()
-	begin := time.Now()
-	path := filepath.Join(s.dir, "notify")
-	_ = os.Remove(path)
-	ready, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.cmd = exec.Command(s.l.binary, "server", "--data", s.data(), "--listen", s.api, "--nbd", s.nbd, "--log-level", "warn", "--spare", "1")
-	s.cmd.Args = rig.Override(append(s.cmd.Args, s.args...))
-	s.cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+path, "XDG_RUNTIME_DIR="+s.dir)
-	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := s.cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
+	cmd := exec.Command(s.l.binary, "server", "--data", s.data(), "--listen", s.api, "--nbd", s.nbd, "--log-level", "warn", "--spare", "1")
+	cmd.Args = rig.Override(append(cmd.Args, s.args...))
+	cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+s.dir)
+	cmd.Stdout, cmd.Stderr = &s.log, &s.log
+	begin, launched := time.Now(), make(chan error, 1)
+	go func() {
+		process, err := rig.Launch(context.Background(), cmd, filepath.Join(s.dir, "notify"))
+		s.process, s.started = process, time.Since(begin)
+		launched <- err
+	}()
 	return func() {
 		s.t.Helper()
-		defer ready.Close()
-		_ = ready.SetReadDeadline(begin.Add(bootTimeout))
-		for buf := make([]byte, 4096); ; {
-			n, err := ready.Read(buf)
-			if err != nil {
-				s.t.Fatalf("the server is not ready after %v: %v", bootTimeout, err)
-			}
-			if bytes.Contains(buf[:n], []byte("READY=1")) {
-				s.started = time.Since(begin)
-				return
-			}
+		if err := <-launched; err != nil {
+			s.t.Fatal(err)
 		}
 	}
 }
 
 // cut ends the server as a power cut would.
-func (s *server) cut() {
-	_ = s.cmd.Process.Kill()
-}
+func (s *server) cut() { s.process.Signal(syscall.SIGKILL) }
 
 // kill ends the server and waits for it.
 func (s *server) kill() {
-	if s.cmd == nil {
-		return
+	if s.process != nil {
+		s.process.Kill()
 	}
-	s.cut()
-	_ = s.cmd.Wait()
-	s.cmd = nil
 }
 
 // command returns a command of the program that talks to the server.

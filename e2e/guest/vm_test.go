@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -82,31 +83,19 @@ func (l *lab) missing() string {
 }
 
 // build makes the program under test, the guest's init and the initramfs.
-func (l *lab) build() error {
-	l.binary = os.Getenv("ATOLL_BINARY")
-	if l.binary == "" {
-		l.binary = filepath.Join(l.dir, "atoll")
-		if err := goBuild(l.binary, "../../cmd/atoll"); err != nil {
-			return err
-		}
+func (l *lab) build() (err error) {
+	if l.binary, err = rigtest.Program(l.dir); err != nil {
+		return err
 	}
 	init := filepath.Join(l.dir, "init")
 	if err := goBuild(init, "./testdata/guestinit"); err != nil {
 		return err
 	}
-	var err error
 	l.base, err = l.kernel.baseImage(init)
 	return err
 }
 
-func goBuild(out, pkg string) error {
-	cmd := exec.Command("go", "build", "-ldflags", "-s -w", "-o", out, pkg)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build %s: %v\n%s", pkg, err, text)
-	}
-	return nil
-}
+func goBuild(out, pkg string) error { return rigtest.Build(out, "-ldflags=-s -w", pkg) }
 
 // needLab skips the test where no guest can run.
 func needLab(t *testing.T) *lab {

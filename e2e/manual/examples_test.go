@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -61,13 +62,10 @@ func TestExamples(t *testing.T) {
 		t.Setenv("TMPDIR", "/tmp") // The prelude hides those directories.
 	}
 	bin := t.TempDir()
-	build := exec.Command("go", "build", "-o", bin+"/atoll", "../../cmd/atoll")
-	if *program != "" {
-		build = exec.Command("cp", *program, bin+"/atoll")
-	}
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	if *program == "" {
+		must(t, rigtest.Build(bin+"/atoll", rigtest.MainPackage))
+	} else {
+		must(t, exec.Command("cp", *program, bin+"/atoll").Run())
 	}
 	pages, _ := filepath.Glob("../../docs/*/*.md")
 	if len(pages) == 0 {

@@ -20,21 +20,29 @@ type Process struct {
 	exit error         // exit is then its result.
 }
 
+// Start starts cmd and does not wait for it to be ready.
+func Start(cmd *exec.Cmd) (*Process, error) {
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	p := &Process{cmd: cmd, done: make(chan struct{})}
+	go func() {
+		p.exit = cmd.Wait()
+		close(p.done)
+	}()
+	return p, nil
+}
+
 // Launch starts cmd, which runs "atoll server", and returns when the server is ready. The server reports that to a
 // socket that Launch makes at the path notify. It dies with the calling process, and is killed if Launch fails.
 func Launch(ctx context.Context, cmd *exec.Cmd, notify string) (*Process, error) {
 	var p *Process
-	err := awaitReady(ctx, notify, func(env ...string) (<-chan struct{}, error) {
+	err := AwaitReady(ctx, notify, func(env ...string) (_ <-chan struct{}, err error) {
 		cmd.Env = append(cmd.Environ(), env...)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		if err := cmd.Start(); err != nil {
+		if p, err = Start(cmd); err != nil {
 			return nil, err
 		}
-		p = &Process{cmd: cmd, done: make(chan struct{})}
-		go func() {
-			p.exit = cmd.Wait()
-			close(p.done)
-		}()
 		return p.done, nil
 	})
 	if err == nil {
@@ -49,6 +57,9 @@ func Launch(ctx context.Context, cmd *exec.Cmd, notify string) (*Process, error)
 
 // Pid returns the ID of the process.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
+
+// Done returns a channel that is closed when the process has ended.
+func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Command returns the command that the process was started with.
 func (p *Process) Command() *exec.Cmd { return p.cmd }
@@ -75,9 +86,9 @@ func (p *Process) Stop(limit time.Duration) error {
 	}
 }
 
-// awaitReady has spawn start a server with one more variable, and waits until the server says that it is ready,
+// AwaitReady has spawn start a server with one more variable, and waits until the server says that it is ready,
 // in the way that it tells systemd. spawn returns a channel that is closed when the process ends.
-func awaitReady(ctx context.Context, socket string, spawn func(env ...string) (<-chan struct{}, error)) error {
+func AwaitReady(ctx context.Context, socket string, spawn func(env ...string) (<-chan struct{}, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
 	_ = os.Remove(socket) // An earlier start may have left it.
@@ -85,18 +96,15 @@ func awaitReady(ctx context.Context, socket string, spawn func(env ...string) (<
 	if err != nil {
 		return err
 	}
-	defer l.Close()
 	done, err := spawn("NOTIFY_SOCKET=" + socket)
 	if err != nil {
-		return err
+		return errors.Join(err, l.Close())
 	}
 	go func() {
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
+		<-done // The server warns if nobody listens when it stops.
 		_ = l.Close()
 	}()
+	defer context.AfterFunc(ctx, func() { _ = l.SetReadDeadline(time.Now()) })()
 	buf := make([]byte, 4096)
 	for {
 		n, err := l.Read(buf)

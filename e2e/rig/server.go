@@ -77,7 +77,7 @@ func (s *Server) Environ(extra ...string) []string {
 
 // Start starts the process and returns when it says that it is ready.
 func (s *Server) Start(ctx context.Context) error {
-	if err := awaitReady(ctx, filepath.Join(s.Dir, "notify"), s.Spawn); err != nil {
+	if err := AwaitReady(ctx, filepath.Join(s.Dir, "notify"), s.Spawn); err != nil {
 		return fmt.Errorf("start server %s: %w\n%s", s.Name, errors.Join(err, s.ended()), s.Tail(30))
 	}
 	return nil

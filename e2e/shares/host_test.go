@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
+	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -81,11 +82,8 @@ func newSite(t *testing.T, servers, others int) *site {
 	need(t, "/lib/systemd/systemd", "ganesha.nfsd", "nfs-ls", "smbd", "smbclient", "tgtd", "nft", "qemu-io", "keepalived")
 	tiertest.Cluster(t)
 	s := &site{t: t, installed: t.TempDir()}
-	program := os.Getenv("ATOLL_BINARY")
-	if program == "" {
-		program = filepath.Join(t.TempDir(), "atoll")
-		run(t, "env", "CGO_ENABLED=0", "go", "build", "-o", program, repo+"/cmd/atoll")
-	}
+	program, err := rigtest.Program(t.TempDir())
+	must(t, err)
 	run(t, "env", "DESTDIR="+s.installed, "PREFIX=/usr", "bash", repo+"/scripts/install.sh", program)
 
 	bridge := exec.Command("sleep", "infinity")

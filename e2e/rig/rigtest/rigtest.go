@@ -1,15 +1,13 @@
-// Package rigtest runs a test of a package directly under e2e in a world of its own.
+// Package rigtest builds the program under test, and runs a test of a package directly under e2e in a world of its own.
 package rigtest
 
 import (
 	"errors"
 	"fmt"
-	iofs "io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -40,7 +38,7 @@ func InWorld(t *testing.T, o Options) bool {
 		}
 	}
 	code, err := enter(t, o)
-	if err := errors.Join(err, touchSources()); err != nil {
+	if err := errors.Join(err, TouchSources("../..")); err != nil {
 		t.Fatal(err)
 	}
 	if code != 0 {
@@ -80,10 +78,8 @@ func enter(t *testing.T, o Options) (int, error) {
 			return 0, err
 		}
 	}
-	build := exec.Command("go", "build", "-overlay="+overlay, "-o", program, "../../cmd/atoll")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("build the program: %v\n%s", err, out)
+	if err := Build(program, "-overlay="+overlay, MainPackage); err != nil {
+		return 0, err
 	}
 	return run(program)
 }
@@ -99,14 +95,3 @@ func memory() (n int64) {
 	}
 	return n << 10
 }
-
-// touchSources looks at the program's sources, so that "go test" knows that the
-// result depends on them.
-var touchSources = sync.OnceValue(func() error {
-	for _, dir := range []string{"../../cmd", "../../internal"} {
-		if err := filepath.WalkDir(dir, func(_ string, _ iofs.DirEntry, err error) error { return err }); err != nil {
-			return err
-		}
-	}
-	return nil
-})
