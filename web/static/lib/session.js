@@ -45,3 +45,10 @@ export function isViewer() {
 export function seesCluster() {
   return isAdmin() || isViewer()
 }
+
+/** @returns {string[]} the flags that make the command line act as this user. Root uses the server's socket. */
+export function loginFlags() {
+  const user = currentSession()?.user ?? 'root'
+  if (currentSession()?.signOn) return ['--server', location.origin] // The commands use the saved login.
+  return user === 'root' ? [] : ['--server', location.origin, '--user', user]
+}

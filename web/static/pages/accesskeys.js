@@ -7,11 +7,10 @@ import { menu } from '../lib/menu.js'
 import { may } from '../lib/permissions.js'
 import { poller } from '../lib/poll.js'
 import { parseSeconds } from '../lib/quantity.js'
-import { currentSession, isAdmin } from '../lib/session.js'
+import { currentSession, isAdmin, loginFlags } from '../lib/session.js'
 import { Table } from '../lib/table.js'
 import { toast } from '../lib/toast.js'
 import { button, card, command, pageHead, pill, when } from '../lib/widgets.js'
-import { loginFlags } from './medium/connect.js'
 
 /**
  * @typedef {object} AccessKey

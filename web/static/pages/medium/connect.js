@@ -4,20 +4,13 @@ import { isBucket } from '../../lib/buckets.js'
 import { fill, h } from '../../lib/dom.js'
 import { atoll, shell } from '../../lib/format.js'
 import { may } from '../../lib/permissions.js'
-import { currentSession, isAdmin } from '../../lib/session.js'
+import { currentSession, isAdmin, loginFlags } from '../../lib/session.js'
 import { button, cardHead, command } from '../../lib/widgets.js'
 import { createAccessKey } from '../accesskeys.js'
 import { fileURL } from '../files/gateway.js'
 
 /** @typedef {import('../../lib/types.js').Medium} Medium */
 /** @typedef {[title: string, ...lines: string[]]} Snippet */
-
-/** @returns {string[]} the flags that make the command line act as this user. Root uses the server's socket. */
-export function loginFlags() {
-  const user = currentSession()?.user ?? 'root'
-  if (currentSession()?.signOn) return ['--server', location.origin] // The commands use the saved login.
-  return user === 'root' ? [] : ['--server', location.origin, '--user', user]
-}
 
 /**
  * @param {Medium} medium
