@@ -8,7 +8,9 @@
 // line the order is that of arrival, and an operation of any size passes as soon
 // as the one before it is paid for; it then owes what it costs.
 //
-// # How a rate is kept
+// ByteRate is the plainer limit of background transfers: repairs, scrubs, copies and mirrors.
+//
+// # How a Throttle keeps a rate
 //
 // Each limit is a point in time, that up to which what passed has been paid for
 // (the generic cell rate algorithm, a token bucket without a tick). Passing moves
