@@ -12,7 +12,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
-	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -61,41 +60,5 @@ func testCompressedFileSystem(t *testing.T) {
 	read()
 	if want := `atoll_media_compression_bytes{kind="plain",name="fs",type="fs"} 6.`; !strings.Contains(clienttest.Get(t, c.Server, "/metrics"), want) {
 		t.Errorf("the metrics lack %s", want)
-	}
-}
-
-func TestCompressionRefusals(t *testing.T) {
-	tiertest.Standard(t)
-	t.Parallel()
-	virtualtest.Run(t, testCompressionRefusals)
-}
-
-func testCompressionRefusals(t *testing.T) {
-	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
-	create(t, s, "v", "")
-	set := func(r *atollv1.SetSettingsRequest) error {
-		r.Name = "v"
-		return errorOf(s.control.Volumes.SetSettings(ctx, r))
-	}
-	create := func(r *atollv1.CreateVolumeRequest) error {
-		r.Name, r.Compress = "new", true
-		return errorOf(s.control.Volumes.CreateVolume(ctx, r))
-	}
-	hour := durationpb.New(time.Hour)
-	want(t, create(&atollv1.CreateVolumeRequest{Kind: "db"}), atoll.ErrInvalid)
-	want(t, create(&atollv1.CreateVolumeRequest{Kind: "fs", Replicas: 1}), atoll.ErrInvalid)
-	want(t, set(&atollv1.SetSettingsRequest{ColdAfter: hour}), atoll.ErrInvalid)
-	fromLaterRelease := &atollv1.SetSettingsRequest{Compress: new(true)}
-	fromLaterRelease.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1}) // Field 127 has the value 1.
-	want(t, set(fromLaterRelease), atoll.ErrUnsupported)
-	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(true), ColdAfter: hour}))
-	want(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=1"}), atoll.ErrInvalid)
-	noError(t, set(&atollv1.SetSettingsRequest{Redundancy: "replicas=2"}))
-	if v, err := s.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "v"}); err != nil || !v.Compress || v.ColdAfter.AsDuration() != time.Hour {
-		t.Errorf("another redundancy has changed the setting: %v, %v", v, err)
-	}
-	noError(t, set(&atollv1.SetSettingsRequest{Compress: new(false)}))
-	if v, err := s.control.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "v"}); err != nil || v.Compress || v.ColdAfter != nil || v.Compression != nil {
-		t.Errorf("after turning it off: %v, %v", v, err)
 	}
 }

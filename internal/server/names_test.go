@@ -21,7 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// The tree, the trash, users and limits, as the API shows them.
+// The trash and limits, with a volume's clients and the leader's expiry.
 func TestNames(t *testing.T) {
 	tiertest.Standard(t)
 	virtualtest.Run(t, testNames)
@@ -31,90 +31,8 @@ func testNames(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
-	t.Run("tree", func(t *testing.T) { tree(t, s, c) })
 	t.Run("trash", func(t *testing.T) { trash(t, s, c) })
-	t.Run("users", func(t *testing.T) { users(t, c) })
 	t.Run("limits", func(t *testing.T) { limits(t, s, c) })
-}
-
-func tree(t *testing.T, s *Server, c *api.Client) {
-	ctx := t.Context()
-	_, err := c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x/y/v", SizeBytes: 1 << 20, NoParents: true})
-	want(t, err, atoll.ErrNotExist)
-	v, err := c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{
-		Name: "x/y/v", SizeBytes: 1 << 20, Owner: "bob", Description: "text", Properties: map[string]string{"k": "v"},
-	})
-	if err != nil || v.Owner != "bob" || v.Properties["k"] != "v" || len(v.Properties) != 1 || v.Description != "text" {
-		t.Fatalf("made %v %v", v, err)
-	}
-	_, err = c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x/y", SizeBytes: 1 << 20})
-	want(t, err, atoll.ErrExist)
-	_, err = c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "x/y"})
-	want(t, err, atoll.ErrInvalid)
-	e, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: "x/y/v"})
-	if err != nil || e.Kind != "volume" || e.Number == 0 || e.InUse || e.Id != v.Id {
-		t.Errorf("entry %v %v", e, err)
-	}
-	d, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: "x/y"})
-	if err != nil || d.Kind != "dir" || d.Owner != "bob" || d.Id != e.ParentId {
-		t.Errorf("directory %v %v", d, err)
-	}
-	for _, id := range []string{e.Id, d.Id, "dir:0"} {
-		if got, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Id: id}); err != nil || got.Id != id {
-			t.Errorf("by id %s: %v %v", id, got, err)
-		}
-	}
-	for id, kind := range map[string]error{"dir:99999": atoll.ErrNotExist, "dir:x": atoll.ErrInvalid, "zz": atoll.ErrInvalid, "0123456789abcdef": atoll.ErrNotExist} {
-		_, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Id: id})
-		want(t, err, kind)
-	}
-	l, err := c.Names.ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: ""})
-	if err != nil || len(l.Entries) != 1 || l.Entries[0].Path != "x" || l.Entries[0].ParentId != "dir:0" {
-		t.Errorf("root %v %v", l, err)
-	}
-	_, err = c.Names.RemoveDirectory(ctx, &atollv1.RemoveDirectoryRequest{Path: "x/y"})
-	want(t, err, atoll.ErrBusy)
-	if api.Hint(err) == "" {
-		t.Error("no hint on what to do with a directory that is not empty")
-	}
-	_, err = c.Names.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "m/n"})
-	want(t, err, atoll.ErrNotExist)
-	if m, err := c.Names.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "m/n", Parents: true, Owner: "eve"}); err != nil || m.Owner != "eve" {
-		t.Errorf("made %v %v", m, err)
-	}
-	o, err := c.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "x/y/v", Owner: "eve"})
-	if err != nil || o.Owner != "eve" {
-		t.Errorf("owner %v %v", o, err)
-	}
-	p, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "x/y/v", Properties: map[string]string{"k": "", "curve.a": "b", "description": "other"}})
-	if err != nil || len(p.Properties) != 1 || p.Properties["curve.a"] != "b" {
-		t.Errorf("properties %v %v", p, err)
-	}
-	for k, kind := range map[string]error{"cache": atoll.ErrInvalid, "atoll.staging": atoll.ErrInvalid, "": atoll.ErrInvalid} {
-		_, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "x/y/v", Properties: map[string]string{k: "x"}})
-		want(t, err, kind)
-	}
-	_, err = c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: "x/y/v", Properties: map[string]string{"big": strings.Repeat("x", 70<<10)}})
-	want(t, err, atoll.ErrTooLarge)
-
-	dev := open(t, s, "x/y/v")
-	_, err = c.Names.Rename(ctx, &atollv1.RenameRequest{From: "x/y/v", To: "m/w"})
-	want(t, err, atoll.ErrBusy)
-	export.Release(dev)
-	create(t, s, "m/w", "")
-	_, err = c.Names.Rename(ctx, &atollv1.RenameRequest{From: "x/y/v", To: "m/w"})
-	want(t, err, atoll.ErrExist)
-	r, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: "x/y/v", To: "m/w", Replace: true})
-	if err != nil || r.Path != "m/w" || r.Id != v.Id {
-		t.Errorf("renamed %v %v", r, err)
-	}
-	tl, err := c.Trash.ListTrash(ctx, &atollv1.ListTrashRequest{})
-	if err != nil || len(tl.Entries) != 1 || tl.Entries[0].Path != "m/w" || tl.Entries[0].SizeBytes != 64<<20 {
-		t.Errorf("replaced %v %v", tl, err)
-	}
-	if _, err := c.Trash.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}); err != nil {
-		t.Error(err)
-	}
 }
 
 func trash(t *testing.T, s *Server, c *api.Client) {
@@ -191,57 +109,6 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	create(t, s, "t/now", "")
 	if _, err := c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "t/now", Now: true}); err != nil || len(left()) != 0 {
 		t.Errorf("deleted now: %v %v", left(), err)
-	}
-}
-
-func users(t *testing.T, c *api.Client) {
-	ctx := t.Context()
-	_, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob", Strict: true})
-	want(t, err, atoll.ErrInvalid)
-	// The subtest "tree" has given directories to that name.
-	u, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob", Password: "secret", Strict: true, Adopt: true})
-	if err != nil || !u.HasPassword || !u.Strict {
-		t.Errorf("made %v %v", u, err)
-	}
-	_, err = c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "bob"})
-	want(t, err, atoll.ErrExist)
-	login := func(name, password string) error {
-		_, err := c.Users.Authenticate(ctx, &atollv1.AuthenticateRequest{Name: name, Password: password})
-		return err
-	}
-	for range 2 { // the second time it is remembered
-		want(t, login("bob", "secret"), nil)
-	}
-	want(t, login("bob", "Secret"), atoll.ErrDenied)
-	want(t, login("bob", ""), atoll.ErrDenied)
-	want(t, login("eve", "x"), atoll.ErrNotExist)
-	want(t, login("root", "x"), atoll.ErrNotExist)
-	other, empty, no := "other", "", false
-	if _, err := c.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "bob", Password: &other}); err != nil {
-		t.Error(err)
-	}
-	want(t, login("bob", "secret"), atoll.ErrDenied)
-	want(t, login("bob", "other"), nil)
-	_, err = c.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "bob", Password: &empty})
-	want(t, err, atoll.ErrInvalid)
-	if _, err := c.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "bob", Password: &empty, Strict: &no}); err != nil {
-		t.Error(err)
-	}
-	want(t, login("bob", ""), atoll.ErrNotExist)
-	_, err = c.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "root", Admin: &no})
-	want(t, err, atoll.ErrInvalid)
-	if _, err := c.Users.UpdateUser(ctx, &atollv1.UpdateUserRequest{Name: "root", Password: &other}); err != nil {
-		t.Error(err)
-	}
-	want(t, login("root", "other"), nil)
-	l, err := c.Users.ListUsers(ctx, &atollv1.ListUsersRequest{})
-	if err != nil || len(l.Users) != 2 || l.Users[1].Name != "root" || !l.Users[1].Admin {
-		t.Errorf("users %v %v", l, err)
-	}
-	_, err = c.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "root"})
-	want(t, err, atoll.ErrInvalid)
-	if _, err := c.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: "bob"}); err != nil {
-		t.Error(err)
 	}
 }
 

@@ -28,6 +28,8 @@ type Primary struct {
 	Media   *mediaset.Set
 	Quotas  *quota.Service
 	Exports *export.Service
+	Stats   *mediastats.Stats
+	Session func() *catalog.Session
 }
 
 // Run calls test with a new primary.
@@ -37,7 +39,7 @@ func Run(t *testing.T, test func(context.Context, *Primary)) {
 		defer cluster.Close()
 		process, log, stats := cluster.Owner("primary"), slog.New(slog.DiscardHandler), mediastats.New(prometheus.NewRegistry())
 		session := func() *catalog.Session { return process.Session }
-		p := &Primary{T: t, Catalog: process.Catalog}
+		p := &Primary{T: t, Catalog: process.Catalog, Stats: stats, Session: session}
 		p.Quotas = quota.New(quota.Options{
 			Catalog: p.Catalog, Nodes: process.Nodes, Session: session, Log: log, Handles: func() []*mediaset.Handle { return p.Media.Handles() },
 		})
