@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/gateway/s3"
@@ -24,6 +26,14 @@ const (
 	// maxRecordRaces bounds the attempts to change a record that others change too.
 	maxRecordRaces = 16
 )
+
+// bucketAccess carries the rules, owners and access keys of a mirror's buckets from the source to the follower (MR9).
+type bucketAccess struct {
+	records
+	ring      *crypt.Keyring // ring is nil without a cluster key.
+	noteEvent func(context.Context, catalog.Event)
+	log       *slog.Logger
+}
 
 // bucketOffer is what S3 clients need of a mirror's media besides their pages. source.go describes its JSON.
 type bucketOffer struct {
@@ -43,10 +53,10 @@ type offeredBucket struct {
 }
 
 // offerBuckets returns the JSON of a bucketOffer, or "" if the mirror has no buckets.
-func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, error) {
+func (ba *bucketAccess) offerBuckets(ctx context.Context, m catalog.Mirror) (string, error) {
 	offer := bucketOffer{Format: bucketsFormat}
 	for i := range m.Media {
-		rec, err := g.member(ctx, m, i)
+		rec, err := ba.member(ctx, m, i)
 		if err != nil {
 			return "", err
 		}
@@ -54,7 +64,7 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 			continue
 		}
 		name := cmp.Or(rec.Owner, catalog.Root)
-		u, err := g.cat.User(ctx, name)
+		u, err := ba.cat.User(ctx, name)
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return "", err
 		}
@@ -67,13 +77,13 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 		return "", nil
 	}
 	var err error
-	if offer.Keys, err = g.keysFor(ctx, m, offer.Buckets); err != nil {
+	if offer.Keys, err = ba.keysFor(ctx, m, offer.Buckets); err != nil {
 		return "", err
 	}
-	if err := g.trackKeys(ctx, m); err != nil {
+	if err := ba.trackKeys(ctx, m); err != nil {
 		return "", err
 	}
-	if m, err = g.find(ctx, m.Name, m.ID); err != nil {
+	if m, err = ba.find(ctx, m.Name, m.ID); err != nil {
 		return "", err
 	}
 	offer.Revoked = m.RevokedKeys
@@ -82,9 +92,9 @@ func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, e
 }
 
 // refuseObjectLock keeps a bucket with Object Lock from following another cluster, which could send it any contents.
-func (g *Manager) refuseObjectLock(ctx context.Context, m catalog.Mirror) error {
+func (ba *bucketAccess) refuseObjectLock(ctx context.Context, m catalog.Mirror) error {
 	for i := range m.Media {
-		if rec, err := g.member(ctx, m, i); err == nil && rec.HasObjectLock() { // Its step refuses it too, and reports any error.
+		if rec, err := ba.member(ctx, m, i); err == nil && rec.HasObjectLock() { // Its step refuses it too, and reports any error.
 			return api.WithHint(fmt.Errorf("bucket %q has Object Lock, so it cannot follow another cluster: %w", rec.Name, atoll.ErrDenied),
 				"stop its writers, let the follower catch up, and promote that with --force")
 		}
@@ -107,8 +117,8 @@ func bucketOf(buckets []offeredBucket, user, limit, limitOwner string) (offeredB
 // keysFor returns the keys of buckets. An administrator's key for one bucket becomes a key of its
 // owner, with the same reach, because the follower makes nobody an administrator. That of an administrator of single
 // sign-on is left out, because it would no longer end with the person's account.
-func (g *Manager) keysFor(ctx context.Context, m catalog.Mirror, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
-	keys, err := g.cat.AccessKeys(ctx)
+func (ba *bucketAccess) keysFor(ctx context.Context, m catalog.Mirror, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
+	keys, err := ba.cat.AccessKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +133,7 @@ func (g *Manager) keysFor(ctx context.Context, m catalog.Mirror, buckets []offer
 		}
 		u, known := users[k.User]
 		if !known {
-			if u, err = g.cat.User(ctx, k.User); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			if u, err = ba.cat.User(ctx, k.User); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return nil, err
 			}
 			users[k.User] = u
@@ -131,7 +141,7 @@ func (g *Manager) keysFor(ctx context.Context, m catalog.Mirror, buckets []offer
 		if !k.Usable(u) || k.Review != "" && k.Paused(u) || u.Suspended() || u.Name != b.Owner.Name && (!u.Admin || u.SignOn != nil) {
 			continue
 		}
-		c, err := k.Carried(g.media.MediumOptions().Keys)
+		c, err := k.Carried(ba.ring)
 		if err != nil {
 			return nil, err
 		}
@@ -164,12 +174,12 @@ func parseBuckets(text string, media int) (offer bucketOffer, err error) {
 }
 
 // followBuckets gives a follower's buckets the rules and owners of the other cluster's, and puts their keys on standby (MR9).
-func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv1.ExchangeMirrorResponse) error {
+func (ba *bucketAccess) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv1.ExchangeMirrorResponse) error {
 	offer, err := parseBuckets(r.Buckets, len(m.Media))
 	if len(offer.Buckets) == 0 {
-		return g.tolerate(m, err)
+		return ba.tolerate(m, err)
 	}
-	if m, err = g.find(ctx, m.Name, m.ID); err == nil {
+	if m, err = ba.find(ctx, m.Name, m.ID); err == nil {
 		err = requirePending(m, r.Newest)
 	}
 	if err != nil {
@@ -178,8 +188,8 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 	var sameName []offeredBucket // Under another name, a bucket is not the one that the keys were made for.
 	var owners []catalog.MirrorOwner
 	for _, b := range offer.Buckets {
-		rec, err := g.followBucket(ctx, m, b)
-		if err := g.tolerate(m, err); err != nil {
+		rec, err := ba.followBucket(ctx, m, b)
+		if err := ba.tolerate(m, err); err != nil {
 			return err
 		}
 		if err == nil && rec.Name == b.Name {
@@ -189,36 +199,36 @@ func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv
 			owners = append(owners, b.Owner)
 		}
 	}
-	if err := g.trackKeys(ctx, m); err != nil {
+	if err := ba.trackKeys(ctx, m); err != nil {
 		return err
 	}
-	m, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+	m, err = ba.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
 		now.Owners = owners
 		return requirePending(*now, r.Newest)
 	})
 	if err != nil {
 		return err
 	}
-	if err := g.followRevocations(ctx, m, offer.Revoked); err != nil {
+	if err := ba.followRevocations(ctx, m, offer.Revoked); err != nil {
 		return err
 	}
-	return g.followKeys(ctx, m, slices.DeleteFunc(offer.Keys, func(k catalog.CarriedKey) bool {
+	return ba.followKeys(ctx, m, slices.DeleteFunc(offer.Keys, func(k catalog.CarriedKey) bool {
 		b, found := bucketOf(sameName, k.User, k.Bucket, k.BucketOwner)
 		return !found || k.User != b.Owner.Name || slices.Contains(m.RevokedKeys, k.Fingerprint())
 	}))
 }
 
 // trackKeys completes the mirror's list of revoked keys. While the catalog is full, that waits for a later snapshot.
-func (g *Manager) trackKeys(ctx context.Context, m catalog.Mirror) error {
-	return g.tolerate(m, g.cat.TrackAccessKeys(ctx, m))
+func (ba *bucketAccess) trackKeys(ctx context.Context, m catalog.Mirror) error {
+	return ba.tolerate(m, ba.cat.TrackAccessKeys(ctx, m))
 }
 
 // followRevocations revokes the keys that the other cluster has revoked, also those that were created here.
-func (g *Manager) followRevocations(ctx context.Context, m catalog.Mirror, revoked []string) error {
+func (ba *bucketAccess) followRevocations(ctx context.Context, m catalog.Mirror, revoked []string) error {
 	if len(revoked) == 0 {
 		return nil
 	}
-	keys, err := g.cat.AccessKeys(ctx)
+	keys, err := ba.cat.AccessKeys(ctx)
 	if err != nil {
 		return err
 	}
@@ -227,23 +237,23 @@ func (g *Manager) followRevocations(ctx context.Context, m catalog.Mirror, revok
 		listed[fingerprint] = true
 	}
 	keys = slices.DeleteFunc(keys, func(k catalog.AccessKey) bool { return k.Standby || !listed[k.Fingerprint()] })
-	if err := g.cat.RevokeAccessKeys(ctx, keys...); err != nil {
+	if err := ba.cat.RevokeAccessKeys(ctx, keys...); err != nil {
 		return err
 	}
 	for _, k := range keys {
-		g.note(ctx, catalog.Event{Text: "revoke access key of user " + k.User + ", as mirror " + m.Name + " says", Object: k.ID})
+		ba.note(ctx, catalog.Event{Text: "revoke access key of user " + k.User + ", as mirror " + m.Name + " says", Object: k.ID})
 	}
 	return nil
 }
 
 // followBucket changes a medium's record if it differs from b.
-func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredBucket) (rec catalog.Medium, err error) {
+func (ba *bucketAccess) followBucket(ctx context.Context, m catalog.Mirror, b offeredBucket) (rec catalog.Medium, err error) {
 	enabled := ""
 	if b.Enabled {
 		enabled = api.BucketOn
 	}
 	err = untilNoConflict(func() (err error) {
-		if rec, err = g.member(ctx, m, b.Index); err != nil {
+		if rec, err = ba.member(ctx, m, b.Index); err != nil {
 			return err
 		}
 		if err := rec.RefuseObjectLock(); err != nil { // Restored metadata have forgotten its promotion.
@@ -251,7 +261,7 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 		}
 		next := rec
 		if b.Owner.Name != cmp.Or(rec.Owner, catalog.Root) {
-			next.Owner, err = b.Owner.Name, g.checkOwner(ctx, rec.Name, b.Owner.Name, b.Account)
+			next.Owner, err = b.Owner.Name, ba.checkOwner(ctx, rec.Name, b.Owner.Name, b.Account)
 		}
 		settings.BucketRules.Set(&next, b.Rules)
 		if err = cmp.Or(err, settings.ChangeProperties(&next, map[string]string{api.BucketProperty: enabled})); err != nil {
@@ -259,8 +269,8 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 		}
 		if next.Owner != rec.Owner || !maps.Equal(next.Props, rec.Props) {
 			old := rec
-			if rec, err = g.cat.UpdateMedium(ctx, next); err == nil {
-				g.noteBucket(ctx, m, old, rec)
+			if rec, err = ba.cat.UpdateMedium(ctx, next); err == nil {
+				ba.noteBucket(ctx, m, old, rec)
 			}
 		}
 		return err
@@ -269,7 +279,7 @@ func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredB
 }
 
 // noteBucket records how a mirror has changed the access to a bucket, and its expiry.
-func (g *Manager) noteBucket(ctx context.Context, m catalog.Mirror, old, now catalog.Medium) {
+func (ba *bucketAccess) noteBucket(ctx context.Context, m catalog.Mirror, old, now catalog.Medium) {
 	inEffect := func(rec catalog.Medium) string {
 		if settings.IsBucket(rec) {
 			return settings.BucketRules.Of(rec)
@@ -281,92 +291,92 @@ func (g *Manager) noteBucket(ctx context.Context, m catalog.Mirror, old, now cat
 		changes = append(changes, "change owner of bucket to "+now.Owner)
 	}
 	for _, change := range changes {
-		g.note(ctx, catalog.Event{Text: change + ", as mirror " + m.Name + " says", Object: now.Name, MediumKind: now.Kind})
+		ba.note(ctx, catalog.Event{Text: change + ", as mirror " + m.Name + " says", Object: now.Name, MediumKind: now.Kind})
 	}
 }
 
 // note records a change of rights that comes from the other cluster.
-func (g *Manager) note(ctx context.Context, e catalog.Event) {
-	if g.opts.Note != nil {
+func (ba *bucketAccess) note(ctx context.Context, e catalog.Event) {
+	if ba.noteEvent != nil {
 		e.Kind = "security"
-		g.opts.Note(ctx, e)
+		ba.noteEvent(ctx, e)
 	}
 }
 
 // followKeys makes offered the keys that a mirror has brought.
-func (g *Manager) followKeys(ctx context.Context, m catalog.Mirror, offered []catalog.CarriedKey) error {
-	ring, wanted := g.media.MediumOptions().Keys, map[string]bool{}
+func (ba *bucketAccess) followKeys(ctx context.Context, m catalog.Mirror, offered []catalog.CarriedKey) error {
+	wanted := map[string]bool{}
 	for _, k := range offered {
 		wanted[k.ID] = true
 	}
-	err := g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+	err := ba.eachKey(ctx, m, func(k catalog.AccessKey) error {
 		if wanted[k.ID] {
 			return nil
 		}
-		return g.cat.DetachAccessKey(ctx, k, m.ID, false, ring)
+		return ba.cat.DetachAccessKey(ctx, k, m.ID, false, ba.ring)
 	})
 	if err != nil || len(offered) == 0 {
 		return err
 	}
 	return untilNoConflict(func() error {
-		keys, err := g.cat.ImportKeys(ctx, ring)
+		keys, err := ba.cat.ImportKeys(ctx, ba.ring)
 		for i := 0; i < len(offered) && err == nil; i++ {
-			err = g.tolerate(m, keys.AddStandby(ctx, offered[i], m.ID))
+			err = ba.tolerate(m, keys.AddStandby(ctx, offered[i], m.ID))
 		}
 		return err
 	})
 }
 
 // activateKeys creates the missing owners of a mirror's buckets, and lets clients use the keys on standby.
-func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
+func (ba *bucketAccess) activateKeys(ctx context.Context, m catalog.Mirror) error {
 	users := map[string]catalog.User{}
 	for _, o := range m.Owners {
-		u, err := g.ensureOwner(ctx, m, o)
+		u, err := ba.ensureOwner(ctx, m, o)
 		if err == nil {
 			users[o.Name] = u
 		}
-		if err := g.tolerate(m, err); err != nil {
+		if err := ba.tolerate(m, err); err != nil {
 			return err
 		}
 	}
-	err := g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+	err := ba.eachKey(ctx, m, func(k catalog.AccessKey) error {
 		u, exists := users[k.User]
 		if !exists || !k.Standby && (len(k.OnlyBuckets) == 0 || !k.BelongsTo(u)) {
 			return nil
 		}
-		err := g.confine(ctx, m, &k, u)
+		err := ba.confine(ctx, m, &k, u)
 		if err == nil {
-			err = g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+			err = ba.cat.ActivateAccessKey(ctx, k, u, ba.ring)
 		}
 		if err == nil && k.Standby {
 			text := "activate access key of user " + u.Name + " from mirror " + m.Name
 			if len(k.OnlyBuckets) > 0 {
 				text += ", only for its buckets"
 			}
-			g.note(ctx, catalog.Event{Text: text, Object: k.ID})
+			ba.note(ctx, catalog.Event{Text: text, Object: k.ID})
 		}
 		return err
 	})
 	if err != nil || len(m.Owners) == 0 {
 		return err
 	}
-	return g.trackKeys(ctx, m)
+	return ba.trackKeys(ctx, m)
 }
 
 // detachKeys removes the keys on standby of a mirror that ends. The others become this cluster's own.
-func (g *Manager) detachKeys(ctx context.Context, m catalog.Mirror) error {
-	return g.eachKey(ctx, m, func(k catalog.AccessKey) error {
-		return g.cat.DetachAccessKey(ctx, k, m.ID, !k.Standby, g.media.MediumOptions().Keys)
+func (ba *bucketAccess) detachKeys(ctx context.Context, m catalog.Mirror) error {
+	return ba.eachKey(ctx, m, func(k catalog.AccessKey) error {
+		return ba.cat.DetachAccessKey(ctx, k, m.ID, !k.Standby, ba.ring)
 	})
 }
 
 // eachKey calls fn for the keys that a mirror has brought. After ErrConflict it reads them again and starts over.
-func (g *Manager) eachKey(ctx context.Context, m catalog.Mirror, fn func(catalog.AccessKey) error) error {
+func (ba *bucketAccess) eachKey(ctx context.Context, m catalog.Mirror, fn func(catalog.AccessKey) error) error {
 	return untilNoConflict(func() error {
-		keys, err := g.cat.AccessKeys(ctx)
+		keys, err := ba.cat.AccessKeys(ctx)
 		for i := 0; i < len(keys) && err == nil; i++ {
 			if slices.Contains(keys[i].Mirrors, m.ID) {
-				err = g.tolerate(m, fn(keys[i]))
+				err = ba.tolerate(m, fn(keys[i]))
 			}
 		}
 		return err
@@ -385,10 +395,10 @@ func untilNoConflict(change func() error) (err error) {
 
 // tolerate logs an error that no retry cures, and returns any other. A key or an owner that this
 // cluster refuses must hold up neither the data nor a promotion.
-func (g *Manager) tolerate(m catalog.Mirror, err error) error {
+func (ba *bucketAccess) tolerate(m catalog.Mirror, err error) error {
 	for _, kind := range []error{atoll.ErrInvalid, atoll.ErrDenied, atoll.ErrTooLarge, atoll.ErrUnsupported, atoll.ErrNoSpace} {
 		if errors.Is(err, kind) {
-			g.log.Warn("rules, owner or access key of a mirrored bucket not taken over", "mirror", m.Name, "err", err)
+			ba.log.Warn("rules, owner or access key of a mirrored bucket not taken over", "mirror", m.Name, "err", err)
 			return nil
 		}
 	}

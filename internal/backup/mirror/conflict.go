@@ -83,7 +83,7 @@ func (g *Manager) compare(ctx context.Context, m catalog.Mirror) error {
 	if err != nil {
 		return err
 	}
-	p, err := g.peerOf(m)
+	p, err := g.dialer.peerOf(m)
 	if err != nil {
 		return err
 	}

@@ -155,7 +155,7 @@ func (g *Manager) receiveBacklog(ctx context.Context, m catalog.Mirror, index in
 	if err := claim.Wait(ctx, receiveBytes); err != nil {
 		return err
 	}
-	p, err := g.peerOf(m)
+	p, err := g.dialer.peerOf(m)
 	if err != nil {
 		return err
 	}

@@ -127,7 +127,7 @@ func (g *Manager) connectByName(ctx context.Context, name string) (*peer, error)
 	if r.Kind != catalog.RemoteCluster {
 		return nil, fmt.Errorf("remote %q is a store; a mirror needs another cluster: %w", name, atoll.ErrInvalid)
 	}
-	p, err := g.connect(r)
+	p, err := g.dialer.connect(r)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 	recs := make([]catalog.Medium, len(names))
 	for i, x := range media {
 		l := layoutOf(x.Layout)
-		if err := errors.Join(ingest.CheckLayout(g.cat, l), catalog.CheckUserName(x.Owner), g.checkOwner(ctx, names[i], x.Owner, x.OwnerAccount)); err != nil {
+		if err := errors.Join(ingest.CheckLayout(g.cat, l), catalog.CheckUserName(x.Owner), g.buckets.checkOwner(ctx, names[i], x.Owner, x.OwnerAccount)); err != nil {
 			return m, fmt.Errorf("mirror %q: %w", names[i], err)
 		}
 		recs[i] = catalog.Medium{ID: g.cat.NextMediumID(), Name: names[i], Kind: l.Kind, Size: l.Size, Owner: x.Owner}
@@ -228,7 +228,7 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 		if err != nil {
 			return nil, err
 		}
-		account, err := g.accountOf(ctx, rec.Owner)
+		account, err := g.buckets.accountOf(ctx, rec.Owner)
 		if err != nil {
 			return nil, err
 		}
@@ -288,7 +288,7 @@ func (g *Manager) RemoveMirror(ctx context.Context, r *atollv1.RemoveMirrorReque
 	}
 	out := &atollv1.RemoveMirrorResponse{}
 	if m.Role == catalog.MirrorFollower {
-		if p, err := g.peerOf(m); err == nil {
+		if p, err := g.dialer.peerOf(m); err == nil {
 			defer p.close()
 			out.PeerRemoved = p.forget(ctx, m)
 		}
@@ -335,7 +335,7 @@ func (g *Manager) remove(ctx context.Context, m catalog.Mirror) error {
 			return err
 		}
 	}
-	if err := g.detachKeys(ctx, m); err != nil {
+	if err := g.buckets.detachKeys(ctx, m); err != nil {
 		return err
 	}
 	if _, err := g.find(ctx, m.Name, m.ID); err != nil {

@@ -51,7 +51,7 @@ func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) erro
 	if err := requireFollower(m); err != nil {
 		return err
 	}
-	p, err := g.peerOf(m)
+	p, err := g.dialer.peerOf(m)
 	if err != nil {
 		g.recordOutcome(ctx, m, err)
 		return err
@@ -275,7 +275,7 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 		}
 	})
 	if err == nil {
-		err = g.followBuckets(ctx, m, offer)
+		err = g.buckets.followBuckets(ctx, m, offer)
 	}
 	if err != nil {
 		return err

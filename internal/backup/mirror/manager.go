@@ -54,10 +54,12 @@ type Options struct {
 // Manager serves the API's calls about mirrors, and follows while its server leads. Its methods
 // may be called concurrently.
 type Manager struct {
-	opts  Options
-	cat   *catalog.Catalog
-	media *mediaset.Set
-	log   *slog.Logger
+	records
+	opts    Options
+	media   *mediaset.Set
+	dialer  *dialer
+	buckets *bucketAccess
+	log     *slog.Logger
 
 	receivers chan struct{}              // receivers holds a token for each stream of pages that arrives here.
 	steps     keyedMutex[atoll.MediumID] // steps serializes the steps of each medium.
@@ -65,31 +67,25 @@ type Manager struct {
 
 	mu struct {
 		sync.Mutex
-		answered map[string]int           // answered maps a remote to the index of the address that answered last.
-		rates    map[string]*qos.ByteRate // rates maps a remote to the limiter that its transfers share.
-		pending  map[string]sighting      // pending maps a mirror's name to the last snapshot that began to arrive here.
+		pending map[string]sighting // pending maps a mirror's name to the last snapshot that began to arrive here.
 	}
 }
 
 // New returns a manager that does not follow yet.
 func New(o Options) *Manager {
-	g := newCaller()
-	g.opts, g.cat, g.media, g.log = o, o.Catalog, o.Media, o.Log
+	g := &Manager{records: records{o.Catalog}, opts: o, media: o.Media, dialer: newDialer(o.Catalog), log: o.Log}
+	g.buckets = &bucketAccess{records: g.records, ring: o.Media.MediumOptions().Keys, noteEvent: o.Note, log: o.Log}
 	g.mu.pending = map[string]sighting{}
 	g.receivers = make(chan struct{}, receiversIn(o.Memory.Share(budget.Mirrors).Ceiling()))
 	return g
 }
 
-// newCaller returns a Manager that can only connect to other clusters.
-func newCaller() *Manager {
-	g := &Manager{}
-	g.mu.answered, g.mu.rates = map[string]int{}, map[string]*qos.ByteRate{}
-	return g
-}
+// records finds mirrors and their media in the catalog.
+type records struct{ cat *catalog.Catalog }
 
 // find reads a mirror's record. An id that is not empty must be its own.
-func (g *Manager) find(ctx context.Context, name, id string) (catalog.Mirror, error) {
-	m, err := g.cat.Mirror(ctx, name)
+func (rs records) find(ctx context.Context, name, id string) (catalog.Mirror, error) {
+	m, err := rs.cat.Mirror(ctx, name)
 	if err == nil && id != "" && m.ID != id {
 		err = fmt.Errorf("mirror %q is another one of that name: %w", name, atoll.ErrNotExist)
 	}
@@ -100,11 +96,11 @@ func (g *Manager) find(ctx context.Context, name, id string) (catalog.Mirror, er
 }
 
 // member returns the record of a mirror's medium.
-func (g *Manager) member(ctx context.Context, m catalog.Mirror, index int) (catalog.Medium, error) {
+func (rs records) member(ctx context.Context, m catalog.Mirror, index int) (catalog.Medium, error) {
 	if index < 0 || index >= len(m.Media) {
 		return catalog.Medium{}, fmt.Errorf("medium %d of mirror %q, which has %d: %w", index, m.Name, len(m.Media), atoll.ErrInvalid)
 	}
-	rec, err := g.cat.Medium(ctx, m.Media[index])
+	rec, err := rs.cat.Medium(ctx, m.Media[index])
 	if errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive {
 		err = api.WithHint(fmt.Errorf("medium %v of mirror %q: %w", m.Media[index], m.Name, errMediumGone),
 			fmt.Sprintf("run %q and create the mirror again", "atoll mirror rm "+m.Name))

@@ -216,7 +216,7 @@ func TestBadRemotes(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.login+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := newCaller().connect(catalog.Remote{Name: "east", Address: c.address, CredentialsFile: file})
+		_, err := newDialer(nil).connect(catalog.Remote{Name: "east", Address: c.address, CredentialsFile: file})
 		if !errors.Is(err, atoll.ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v: %v", c, err)
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 // accountOf returns catalog.User.Account for a name, or "" if no user has it.
-func (g *Manager) accountOf(ctx context.Context, name string) (string, error) {
-	u, err := g.cat.User(ctx, name)
+func (ba *bucketAccess) accountOf(ctx context.Context, name string) (string, error) {
+	u, err := ba.cat.User(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
 		return "", nil
 	}
@@ -23,8 +23,8 @@ func (g *Manager) accountOf(ctx context.Context, name string) (string, error) {
 
 // checkOwner refuses to give a medium to the owner that the other cluster names, who has an account there. A user of
 // single sign-on may have chosen that name, and so must be the same person.
-func (g *Manager) checkOwner(ctx context.Context, medium, owner, account string) error {
-	here, err := g.accountOf(ctx, owner)
+func (ba *bucketAccess) checkOwner(ctx context.Context, medium, owner, account string) error {
+	here, err := ba.accountOf(ctx, owner)
 	if err != nil {
 		return err
 	}
@@ -32,12 +32,12 @@ func (g *Manager) checkOwner(ctx context.Context, medium, owner, account string)
 		return api.WithHint(fmt.Errorf("its owner %q is another person here, who uses single sign-on: %w", owner, atoll.ErrDenied),
 			"give the medium another owner at the source, or remove that user here")
 	}
-	return naming.CheckReserved(ctx, g.cat, medium, owner)
+	return naming.CheckReserved(ctx, ba.cat, medium, owner)
 }
 
 // ensureOwner returns the user who gets an owner's keys at a promotion, and creates a missing one. The keys of a user of
 // single sign-on go only to the same account, so that they work only while the provider confirms the person.
-func (g *Manager) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.MirrorOwner) (catalog.User, error) {
+func (ba *bucketAccess) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.MirrorOwner) (catalog.User, error) {
 	u := catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory, FromCluster: m.Peer}
 	if o.Account != "" {
 		var err error
@@ -46,7 +46,7 @@ func (g *Manager) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.M
 		}
 		u.Strict, u.SignOn.Suspended = true, "the user has not signed in since the promotion"
 	}
-	u, err := g.ensureUser(ctx, u)
+	u, err := ba.ensureUser(ctx, u)
 	if err == nil && o.Account != "" && u.Account() != o.Account {
 		err = fmt.Errorf("user %q is not the account of single sign-on that has this name in the other cluster: %w", o.Name, atoll.ErrDenied)
 	}
@@ -55,12 +55,12 @@ func (g *Manager) ensureOwner(ctx context.Context, m catalog.Mirror, o catalog.M
 
 // confine limits a key without a bucket to what it had of a mirror's media, besides those of earlier promotions. Only a
 // user who stands for the other cluster's keeps such a key unlimited: any other may have data that were never its own.
-func (g *Manager) confine(ctx context.Context, m catalog.Mirror, k *catalog.AccessKey, u catalog.User) error {
+func (ba *bucketAccess) confine(ctx context.Context, m catalog.Mirror, k *catalog.AccessKey, u catalog.User) error {
 	samePerson := u.FromCluster == m.Peer || u.SignOn != nil && slices.ContainsFunc(m.Owners, func(o catalog.MirrorOwner) bool { return o.Account == u.Account() })
 	if k.Bucket != "" || k.Standby && samePerson {
 		return nil
 	}
-	media, err := g.cat.MediaOf(ctx, m.Media)
+	media, err := ba.cat.MediaOf(ctx, m.Media)
 	if err != nil {
 		return err
 	}
@@ -78,22 +78,22 @@ func (g *Manager) confine(ctx context.Context, m catalog.Mirror, k *catalog.Acce
 }
 
 // ensureUser returns the user with u's name, and creates u if there is none.
-func (g *Manager) ensureUser(ctx context.Context, u catalog.User) (catalog.User, error) {
-	have, err := g.cat.User(ctx, u.Name)
+func (ba *bucketAccess) ensureUser(ctx context.Context, u catalog.User) (catalog.User, error) {
+	have, err := ba.cat.User(ctx, u.Name)
 	if !errors.Is(err, atoll.ErrNotExist) {
 		return have, err
 	}
-	if err := naming.CheckForeignUser(ctx, g.cat, u); err != nil {
+	if err := naming.CheckForeignUser(ctx, ba.cat, u); err != nil {
 		return catalog.User{}, err
 	}
-	if have, err = g.cat.ImportUser(ctx, u); errors.Is(err, atoll.ErrExist) {
-		return g.cat.User(ctx, u.Name)
+	if have, err = ba.cat.ImportUser(ctx, u); errors.Is(err, atoll.ErrExist) {
+		return ba.cat.User(ctx, u.Name)
 	}
 	if err == nil {
-		g.opts.Note(ctx, catalog.CallEvent(u.Name, "", "create user for a mirror's buckets"))
+		ba.noteEvent(ctx, catalog.CallEvent(u.Name, "", "create user for a mirror's buckets"))
 	}
 	if errors.Is(err, catalog.ErrNameOwns) { // The promotion goes on, so only this says why the keys do not work.
-		g.opts.Note(ctx, catalog.CallEvent(u.Name, "", "create no user for a mirror's buckets, and activate none of its keys: other media belong to that name"))
+		ba.noteEvent(ctx, catalog.CallEvent(u.Name, "", "create no user for a mirror's buckets, and activate none of its keys: other media belong to that name"))
 	}
 	return have, err
 }

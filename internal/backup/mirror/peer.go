@@ -9,6 +9,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -30,9 +31,25 @@ const (
 
 type mirrorClient = atollv1connect.MirrorServiceClient
 
+// dialer connects to other clusters, and keeps what all connections to one of them share.
+type dialer struct {
+	cat *catalog.Catalog
+	mu  struct {
+		sync.Mutex
+		answered map[string]int           // answered maps a remote to the index of the address that answered last.
+		rates    map[string]*qos.ByteRate // rates maps a remote to the limiter that its transfers share.
+	}
+}
+
+func newDialer(cat *catalog.Catalog) *dialer {
+	d := &dialer{cat: cat}
+	d.mu.answered, d.mu.rates = map[string]int{}, map[string]*qos.ByteRate{}
+	return d
+}
+
 // peer is the other cluster of a mirror. It may be used concurrently.
 type peer struct {
-	g       *Manager
+	dialer  *dialer
 	remote  catalog.Remote
 	clients []*api.Client // There is one client for each address.
 }
@@ -86,8 +103,8 @@ func login(r catalog.Remote, addresses []string) (cred api.Credential, conf *tls
 }
 
 // connect reads the files of a remote each time, so that they can be replaced. The caller closes the result.
-func (g *Manager) connect(r catalog.Remote) (*peer, error) {
-	p := &peer{g: g, remote: r}
+func (d *dialer) connect(r catalog.Remote) (*peer, error) {
+	p := &peer{dialer: d, remote: r}
 	addresses, err := parseAddresses(r.Address)
 	if err != nil {
 		return nil, p.named(err)
@@ -107,13 +124,13 @@ func (g *Manager) connect(r catalog.Remote) (*peer, error) {
 }
 
 // peerOf connects to the other cluster of a mirror.
-func (g *Manager) peerOf(m catalog.Mirror) (*peer, error) {
-	r, ok := remoteOf(g.cat.State(), m)
+func (d *dialer) peerOf(m catalog.Mirror) (*peer, error) {
+	r, ok := remoteOf(d.cat.State(), m)
 	if !ok {
 		return nil, api.WithHint(fmt.Errorf("the other cluster of mirror %q is not a remote of this one: %w", m.Name, atoll.ErrUnavailable),
 			`add it with "atoll remote add NAME atoll://HOST:PORT --credentials-file FILE"`)
 	}
-	return g.connect(r)
+	return d.connect(r)
 }
 
 func (p *peer) close() {
@@ -151,16 +168,16 @@ func unanswered(err error) bool {
 
 // try calls one server after the other until one answers, beginning with the last that did.
 func (p *peer) try(ctx context.Context, call func(*api.Client) error) (err error) {
-	g := p.g
-	g.mu.Lock()
-	first := g.mu.answered[p.remote.Identity]
-	g.mu.Unlock()
+	d := p.dialer
+	d.mu.Lock()
+	first := d.mu.answered[p.remote.Identity]
+	d.mu.Unlock()
 	for n := range p.clients {
 		i := (first + n) % len(p.clients)
 		if err = call(p.clients[i]); !unanswered(err) {
-			g.mu.Lock()
-			g.mu.answered[p.remote.Identity] = i
-			g.mu.Unlock()
+			d.mu.Lock()
+			d.mu.answered[p.remote.Identity] = i
+			d.mu.Unlock()
 			break
 		}
 		if ctx.Err() != nil {
@@ -198,7 +215,7 @@ func (p *peer) identity(ctx context.Context) (id string, err error) {
 
 // Identify logs in at a remote that is another cluster, and returns its ID.
 func Identify(ctx context.Context, cat *catalog.Catalog, r catalog.Remote) (string, error) {
-	p, err := newCaller().connect(r)
+	p, err := newDialer(cat).connect(r)
 	if err != nil {
 		return "", err
 	}
@@ -233,12 +250,12 @@ func (p *peer) explainMissing(m catalog.Mirror, err error) error {
 
 // pace waits as long as the remote's rate wants for n more bytes.
 func (p *peer) pace(ctx context.Context, n int) error {
-	g := p.g
-	g.mu.Lock()
-	rate := cmp.Or(g.mu.rates[p.remote.Identity], new(qos.ByteRate))
-	g.mu.rates[p.remote.Identity] = rate
-	g.mu.Unlock()
-	if rate.Wait(ctx, n, func() int64 { return cmp.Or(g.cat.State().Remotes[p.remote.Name], p.remote).Rate }) != nil {
+	d := p.dialer
+	d.mu.Lock()
+	rate := cmp.Or(d.mu.rates[p.remote.Identity], new(qos.ByteRate))
+	d.mu.rates[p.remote.Identity] = rate
+	d.mu.Unlock()
+	if rate.Wait(ctx, n, func() int64 { return cmp.Or(d.cat.State().Remotes[p.remote.Name], p.remote).Rate }) != nil {
 		return context.Cause(ctx)
 	}
 	return nil

@@ -46,7 +46,7 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	}
 	ctx, stop := g.while(ctx, m, func(now catalog.Mirror) bool { return pendingID(now) == pending.ID })
 	defer stop()
-	p, err := g.peerOf(m)
+	p, err := g.dialer.peerOf(m)
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func (g *Manager) rollBack(ctx context.Context, m catalog.Mirror, command string
 func (g *Manager) DemoteMirror(ctx context.Context, r *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
 	if err == nil && m.Role != catalog.MirrorFollower {
-		err = g.refuseObjectLock(ctx, m)
+		err = g.buckets.refuseObjectLock(ctx, m)
 	}
 	if err == nil && m.Role != catalog.MirrorFollower {
 		err = g.changeRole(ctx, m, catalog.MirrorDemoting, g.demote)
@@ -176,7 +176,7 @@ func (g *Manager) PromoteMirror(ctx context.Context, r *atollv1.PromoteMirrorReq
 func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (err error) {
 	var p *peer
 	if !force {
-		if p, err = g.peerOf(m); err != nil {
+		if p, err = g.dialer.peerOf(m); err != nil {
 			return suggestForce(m, err)
 		}
 		defer p.close()
@@ -206,7 +206,7 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 		}
 		_, err := g.align(ctx, m)
 		if err == nil {
-			err = g.activateKeys(ctx, m)
+			err = g.buckets.activateKeys(ctx, m)
 		}
 		return func(m *catalog.Mirror) {
 			setRole(m, catalog.MirrorSource)

@@ -136,7 +136,7 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 	}
 	out.Encrypted = new(slices.ContainsFunc(m.Media, func(id atoll.MediumID) bool { return media[id].Encrypted() }))
 	if r.WantBuckets && out.Newest != out.Base {
-		if out.Buckets, err = g.offerBuckets(ctx, m); err != nil { // The data must flow nevertheless.
+		if out.Buckets, err = g.buckets.offerBuckets(ctx, m); err != nil { // The data must flow nevertheless.
 			g.log.Warn("rules and access keys of a mirror's buckets not sent; retrying with the next snapshot", "mirror", m.Name, "err", err)
 		}
 	}
