@@ -109,7 +109,7 @@ func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workl
 		}
 		each := micros(used[i]) / float64(operations)
 		r.tell("%s%s, %s: %s µs each", row.name, v.suffix, serverName(i), number(each))
-		goroutine, lock = max(goroutine, r.tellBusiest("goroutine", parts.goroutines, each)), max(lock, r.tellBusiest("mutex", parts.locks, each))
+		goroutine, lock = max(goroutine, r.printBusiest("goroutine", parts.goroutines, each)), max(lock, r.printBusiest("mutex", parts.locks, each))
 	}
 	if goroutine == 0 {
 		return errors.New("the profiles have no samples")
@@ -125,8 +125,8 @@ func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workl
 	return nil
 }
 
-// tellBusiest prints the first parts, and returns the cost of the busiest.
-func (r *comparison) tellBusiest(kind string, parts []serialPart, each float64) float64 {
+// printBusiest prints the first parts, and returns the cost of the busiest.
+func (r *comparison) printBusiest(kind string, parts []serialPart, each float64) float64 {
 	for _, p := range parts[:min(len(parts), 3)] {
 		r.tell("  %-9s %6s  %s", kind, number(p.share*each), p.name)
 	}

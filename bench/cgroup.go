@@ -133,7 +133,7 @@ func (g *cgroup) peak(ctx context.Context) (bytes int64) {
 // remove kills the processes that are left, and removes the cgroup.
 func (g *cgroup) remove(ctx context.Context) error {
 	return untilOK(context.WithoutCancel(ctx), 30*time.Second, func(context.Context) error {
-		pids, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs")) // Remove tells what is wrong.
+		pids, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs")) // Remove reports what is wrong.
 		for text := range strings.FieldsSeq(string(pids)) {
 			if pid, err := strconv.Atoi(text); err == nil && pid > 0 {
 				_ = unix.Kill(pid, unix.SIGKILL) // The process may have ended.

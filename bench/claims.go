@@ -18,8 +18,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
-// claimsAtOnce is how many claims are bound and mounted concurrently.
-const claimsAtOnce = 200
+// concurrentClaims is how many claims are bound and mounted concurrently.
+const concurrentClaims = 200
 
 // claimKind is a way to use a claim.
 type claimKind struct {
@@ -66,7 +66,7 @@ func (b *versionsBench) claims(ctx context.Context) (err error) {
 			b.table.add("bind and mount, "+kind.name, "ms", goal{most: 2000}, ms(took))
 		}
 	}
-	count := max(1, claimsAtOnce/int(b.scale))
+	count := max(1, concurrentClaims/int(b.scale))
 	claims, times, failures := make([]cleanups, count), make([]time.Duration, count), make([]error, count)
 	var all sync.WaitGroup
 	for i := range count {

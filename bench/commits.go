@@ -32,11 +32,11 @@ type commitsBench struct {
 	*versionsBench
 	rig.Cluster
 	cleanups
-	databases   string  // This is the only mount of its file system.
-	ext4        string  // This directory is on the first server's disk.
-	near, far   string  // The first and the second server mount the other file system here.
-	archive     string  // archive is the path of a tar file.
-	loneEntries float64 // This is the rate of the last lone untar.
+	databases           string  // This is the only mount of its file system.
+	ext4                string  // This directory is on the first server's disk.
+	atPrimary, atRemote string  // The first and the second server mount the other file system here.
+	archive             string  // archive is the path of a tar file.
+	loneEntries         float64 // This is the rate of the last lone untar.
 }
 
 // committer makes commits in a directory, one at a time, and returns their number and how long they took.
@@ -79,10 +79,10 @@ func (c *commitsBench) prepare(ctx context.Context) (err error) {
 	if c.databases, err = mountOn(ctx, first, "databases"); err != nil {
 		return err
 	}
-	if c.near, err = mountOn(ctx, first, "trees"); err != nil {
+	if c.atPrimary, err = mountOn(ctx, first, "trees"); err != nil {
 		return err
 	}
-	if c.far, err = mountOn(ctx, c.Servers[1], "trees"); err != nil {
+	if c.atRemote, err = mountOn(ctx, c.Servers[1], "trees"); err != nil {
 		return err
 	}
 	c.ext4, c.archive = first.OnDisk("ext4"), c.World.Path("tree.tar")
@@ -218,10 +218,10 @@ func (c *commitsBench) untarTrials(ctx context.Context) []trial {
 	}
 	return []trial{
 		{"untar alone", "entries/s", goal{}, func() (_ float64, err error) {
-			c.loneEntries, err = c.untar(ctx, c.near)
+			c.loneEntries, err = c.untar(ctx, c.atPrimary)
 			return c.loneEntries, err
 		}},
-		ofLone("untar at another server", goal{}, func() (float64, error) { return c.untar(ctx, c.far) }),
+		ofLone("untar at another server", goal{}, func() (float64, error) { return c.untar(ctx, c.atRemote) }),
 		ofLone("untar beside a writer", goal{least: 0.7}, func() (float64, error) { return c.untarBesideWriter(ctx) }),
 		ofLone("two untars together", goal{least: 0.7}, func() (float64, error) { return c.twoUntars(ctx) }),
 	}
@@ -231,7 +231,7 @@ func (c *commitsBench) untarTrials(ctx context.Context) []trial {
 func (c *commitsBench) twoUntars(ctx context.Context) (float64, error) {
 	before, first := c.Servers[0].Metric(ctx, "atoll_append_batches_total")
 	begun := time.Now()
-	rate, err := c.untar(ctx, c.near, c.far)
+	rate, err := c.untar(ctx, c.atPrimary, c.atRemote)
 	entries := rate * time.Since(begun).Seconds()
 	after, last := c.Servers[0].Metric(ctx, "atoll_append_batches_total")
 	c.table.add("two untars together: batches", "per entry", goal{}, (after-before)/entries)
@@ -263,7 +263,7 @@ func (c *commitsBench) untar(ctx context.Context, mounts ...string) (float64, er
 
 // untarBesideWriter has the other mount create a file once a second meanwhile.
 func (c *commitsBench) untarBesideWriter(ctx context.Context) (float64, error) {
-	dir, err := os.MkdirTemp(c.far, "writer")
+	dir, err := os.MkdirTemp(c.atRemote, "writer")
 	if err != nil {
 		return 0, err
 	}
@@ -279,7 +279,7 @@ func (c *commitsBench) untarBesideWriter(ctx context.Context) (float64, error) {
 			}
 		}
 	})
-	rate, err := c.untar(ctx, c.near)
+	rate, err := c.untar(ctx, c.atPrimary)
 	stop()
 	return rate, errors.Join(err, g.Wait())
 }

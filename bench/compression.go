@@ -133,7 +133,7 @@ func (z *compressionBench) reads(ctx context.Context) error {
 	for range z.rounds {
 		for _, row := range []struct {
 			workload
-			least float64
+			minRatio float64
 		}{
 			{workload{name: "4 KiB reads", pattern: "randread", blockSize: page, depth: 1}, 0.7},
 			{workload{name: "1 MiB reads", pattern: "read", blockSize: piece, depth: 8, newSpace: true}, 1},
@@ -150,7 +150,7 @@ func (z *compressionBench) reads(ctx context.Context) error {
 				rates[i] = s.rate()
 			}
 			z.table.add(row.name, "1/s", goal{}, rates[0], rates[1])
-			z.table.add(row.name+": rate", "of plain", goal{least: row.least}, rates[0]/rates[1])
+			z.table.add(row.name+": rate", "of plain", goal{least: row.minRatio}, rates[0]/rates[1])
 		}
 	}
 	return nil

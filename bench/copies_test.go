@@ -52,8 +52,8 @@ func BenchmarkCopies(b *testing.B) {
 
 // copySteps lists the states of a dataset, with the goal for each copy as a fraction of restic's time.
 var copySteps = [...]struct {
-	text string
-	most float64
+	text     string
+	maxRatio float64
 }{{"first copy", 1}, {"1 % changed", 0.1}}
 
 // backupTool copies a dataset to its own place in the bucket.
@@ -81,7 +81,7 @@ func (b *versionsBench) copiesRound(ctx context.Context, data dataset, round int
 	for i, step := range copySteps {
 		ours, restic := costs[0][i], costs[1][i]
 		b.table.add(step.text+" (beside: restic)", "s", goal{}, ours.seconds, restic.seconds)
-		b.table.add(step.text+": of restic's time", "×", goal{most: step.most}, ours.seconds/restic.seconds)
+		b.table.add(step.text+": of restic's time", "×", goal{most: step.maxRatio}, ours.seconds/restic.seconds)
 		b.table.add(step.text+": stored", "MB", goal{}, ours.bytes/megab, restic.bytes/megab)
 	}
 	return nil

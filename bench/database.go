@@ -106,13 +106,13 @@ func (r *comparison) redisMeasure(port int, pids ...int) measureFunc {
 	return func(ctx context.Context, row workload, during time.Duration) (s sample, err error) {
 		ctx, cancel := context.WithTimeout(ctx, 10*during+2*time.Minute)
 		defer cancel()
-		least := int64(2000 * row.depth)
+		minCalls := int64(2000 * row.depth)
 		if rates[row.name] == 0 {
-			if rates[row.name], err = redisBenchmark(ctx, port, row.pattern, r.keyCount(), row.depth, least); err != nil {
+			if rates[row.name], err = redisBenchmark(ctx, port, row.pattern, r.keyCount(), row.depth, minCalls); err != nil {
 				return s, err
 			}
 		}
-		s.operations = max(least, int64(rates[row.name]*during.Seconds()))
+		s.operations = max(minCalls, int64(rates[row.name]*during.Seconds()))
 		before := cpu(pids...)
 		if rates[row.name], err = redisBenchmark(ctx, port, row.pattern, r.keyCount(), row.depth, s.operations); err != nil {
 			return s, err

@@ -13,7 +13,7 @@ import (
 // modulePath begins the names of Atoll's files in a binary that was built with -trimpath.
 const modulePath = "github.com/atollstore/atoll/"
 
-// heldLocks tells from the source which mutexes a line holds, since no profile records that.
+// heldLocks infers from the source which mutexes a line holds, since no profile records that.
 // It names a mutex by its package and its expression, so all instances of one count as one.
 type heldLocks struct {
 	root  string                      // root is the directory of the binary's source.

@@ -101,7 +101,7 @@ type trial struct {
 	measure    func() (float64, error)
 }
 
-// interleave runs all trials in each round, each on an idle cluster. It tells how busy the cores were, since a figure
+// interleave runs all trials in each round, each on an idle cluster. It prints how busy the cores were, since a figure
 // says nothing about the links if they were the limit.
 func (b *versionsBench) interleave(ctx context.Context, c *rig.Cluster, trials []trial) error {
 	for round := range b.rounds {

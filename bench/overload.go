@@ -141,7 +141,7 @@ func (r *overloadRow) add(what, unit string, g goal, value float64) {
 
 func (r *overloadRow) measure(ctx context.Context, t trouble) error {
 	r.cluster.SetFast(true)
-	if err := r.store.settle(ctx); err != nil {
+	if err := r.store.awaitHealthy(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()
@@ -177,7 +177,7 @@ func (r *overloadRow) measure(ctx context.Context, t trouble) error {
 	return nil
 }
 
-// watch tells the media that are written in each 10 s, and counts Atoll's new segments. It misses those that last under a second.
+// watch prints the media that are written in each 10 s, and counts Atoll's new segments. It misses those that last under a second.
 func (r *overloadRow) watch(ctx context.Context) error {
 	segments := map[string]bool{}
 	list := func() error {
@@ -265,7 +265,7 @@ func (r *overloadRow) exceed(ctx context.Context, times int) error {
 	for lane := 1; lane < times; lane++ {
 		lanes = append(lanes, startWriters(ctx, r.store, r.load.media, lane, period))
 	}
-	rate, least := rateOver(ctx, r.second, lanes...)
+	rate, slowest := rateOver(ctx, r.second, lanes...)
 	r.writers.setPeriod(r.load.period)
 	for _, excess := range lanes[1:] {
 		excess.stop()
@@ -273,7 +273,7 @@ func (r *overloadRow) exceed(ctx context.Context, times int) error {
 	}
 	r.add("best rate", "writes/s", goal{}, best)
 	r.add("rate", "of the best", goal{least: 0.8}, rate/best)
-	r.add("slowest medium", "of its share", goal{least: 0.5}, least)
+	r.add("slowest medium", "of its share", goal{least: 0.5}, slowest)
 	err := retry.Sleep(ctx, 10*time.Second)
 	r.add("p90 after 10 s", "of before", goal{most: 3}, float64(r.writers.latencyOver(ctx, r.load.period))/float64(r.normalLatency))
 	return err

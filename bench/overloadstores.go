@@ -32,8 +32,8 @@ type loadedStore interface {
 	// end sends a signal to the server on a host, and waits for its end.
 	end(host int, signal syscall.Signal) error
 	start(ctx context.Context, host int) error
-	// settle waits until the store is as healthy and balanced as it was at first.
-	settle(ctx context.Context) error
+	// awaitHealthy waits until the store is as healthy and balanced as it was at first.
+	awaitHealthy(ctx context.Context) error
 }
 
 // loadedVolume is the size of a volume, and that of one of Ceph's objects.
@@ -56,8 +56,8 @@ func dialVolume(ctx context.Context, uri string, offset int64, lane int) (func(c
 // loadedAtoll spreads its media, and their clients, evenly over the servers.
 type loadedAtoll struct {
 	*rig.Cluster
-	load  overloadLoad
-	turns [3]atomic.Int64 // A server's is odd from the signal that ends it until it is ready again.
+	load   overloadLoad
+	phases [3]atomic.Int64 // A server's is odd from the signal that ends it until it is ready again.
 }
 
 func (a *loadedAtoll) name(medium int) string { return fmt.Sprint("medium", medium) }
@@ -85,16 +85,16 @@ func (a *loadedAtoll) create(ctx context.Context) error {
 	})
 }
 
-func (a *loadedAtoll) settle(ctx context.Context) error {
+func (a *loadedAtoll) awaitHealthy(ctx context.Context) error {
 	if err := a.Healthy(ctx); err != nil {
 		return err
 	}
 	return untilOK(ctx, pacedLimit, func(ctx context.Context) error {
 		return a.eachMedium(ctx, func(ctx context.Context, c *api.Client, i int) error {
-			home := a.Servers[i%3].Name
+			initial := a.Servers[i%3].Name
 			v, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: a.name(i), Open: true})
-			if err == nil && v.Server != home {
-				_, err = c.Volumes.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: a.name(i), To: home, Force: true})
+			if err == nil && v.Server != initial {
+				_, err = c.Volumes.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: a.name(i), To: initial, Force: true})
 			}
 			return err
 		})
@@ -102,7 +102,7 @@ func (a *loadedAtoll) settle(ctx context.Context) error {
 }
 
 func (a *loadedAtoll) end(host int, signal syscall.Signal) error {
-	a.turns[host].Add(1)
+	a.phases[host].Add(1)
 	if !a.Servers[host].End(signal, pacedLimit) {
 		return fmt.Errorf("%s does not end within %v", a.Servers[host].Name, pacedLimit)
 	}
@@ -110,18 +110,18 @@ func (a *loadedAtoll) end(host int, signal syscall.Signal) error {
 }
 
 func (a *loadedAtoll) start(ctx context.Context, host int) error {
-	defer a.turns[host].Add(1)
+	defer a.phases[host].Add(1)
 	return a.Servers[host].Start(ctx)
 }
 
 func (a *loadedAtoll) clientOf(medium, lane int) mediumClient {
 	host := medium % 3
-	if a.turns[host].Load()%2 == 1 {
+	if a.phases[host].Load()%2 == 1 {
 		host = (host + 1 + medium/3%2) % 3
 	}
-	s, name, turn := a.Servers[host], a.name(medium), a.turns[host].Load()
+	s, name, phase := a.Servers[host], a.name(medium), a.phases[host].Load()
 	return mediumClient{
-		lostServer: func() bool { return turn%2 == 1 || a.turns[host].Load() != turn },
+		lostServer: func() bool { return phase%2 == 1 || a.phases[host].Load() != phase },
 		dial: func(ctx context.Context) (func(context.Context) error, func(), error) {
 			switch a.load.kindOf(medium) {
 			case "db":
@@ -243,8 +243,8 @@ func (c *loadedCeph) start(ctx context.Context, host int) error {
 	})
 }
 
-// settle takes quiet links and disks for the end of recovery, since only a manager would tell it.
-func (c *loadedCeph) settle(ctx context.Context) error {
+// awaitHealthy takes quiet links and disks for the end of recovery, since only a manager would report it.
+func (c *loadedCeph) awaitHealthy(ctx context.Context) error {
 	err := c.hosts[0].Within(func() error {
 		return untilOK(ctx, pacedLimit, func(ctx context.Context) error {
 			out, err := capture(c.command(ctx, "ceph", "osd", "stat"))

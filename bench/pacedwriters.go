@@ -134,7 +134,7 @@ func (w *pacedWriters) latencyOver(ctx context.Context, length time.Duration) ti
 }
 
 // rateOver waits, and returns the writes a second, and those of the slowest medium as a part of the average.
-func rateOver(ctx context.Context, length time.Duration, lanes ...*pacedWriters) (rate, least float64) {
+func rateOver(ctx context.Context, length time.Duration, lanes ...*pacedWriters) (rate, slowest float64) {
 	writes, total := make([]int, len(lanes[0].writes)), 0
 	count := func(sign int) {
 		for _, w := range lanes {

@@ -46,8 +46,8 @@ func (p *pauseClient) run(ctx context.Context, write func([]byte, int64) error, 
 	}
 }
 
-// settle waits for 200 more writes, and returns the longest wait since the last call.
-func (p *pauseClient) settle(ctx context.Context) (time.Duration, error) {
+// longestWait waits for 200 more writes, and returns the longest wait since the last call.
+func (p *pauseClient) longestWait(ctx context.Context) (time.Duration, error) {
 	for goal := p.writes.Load() + 200; p.writes.Load() < goal; {
 		if err := p.err.Load(); err != nil {
 			return 0, fmt.Errorf("%s: %w", p.kind, *err)
@@ -189,7 +189,7 @@ func (r *pauseRun) addMount(ctx context.Context) error {
 // measure adds each client's longest wait during an event to the table, less what event returns.
 func (r *pauseRun) measure(ctx context.Context, what string, limit time.Duration, event func() (time.Duration, error)) error {
 	for _, p := range r.clients {
-		if _, err := p.settle(ctx); err != nil {
+		if _, err := p.longestWait(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", what, err)
 		}
 	}
@@ -198,7 +198,7 @@ func (r *pauseRun) measure(ctx context.Context, what string, limit time.Duration
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	for _, p := range r.clients {
-		longest, err := p.settle(ctx)
+		longest, err := p.longestWait(ctx)
 		if err != nil {
 			return fmt.Errorf("%s: %w", what, err)
 		}

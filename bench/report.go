@@ -14,8 +14,8 @@ type rowGoal struct {
 	value  func(atoll, other summary) float64
 }
 
-func rateGoal(beside string, least float64) rowGoal {
-	return rowGoal{"rate, of " + strings.TrimPrefix(beside, "-"), beside, goal{least: least}, func(s, other summary) float64 { return s.rate / other.rate }}
+func rateGoal(beside string, minRatio float64) rowGoal {
+	return rowGoal{"rate, of " + strings.TrimPrefix(beside, "-"), beside, goal{least: minRatio}, func(s, other summary) float64 { return s.rate / other.rate }}
 }
 
 func (r workload) unit() string {
@@ -80,9 +80,9 @@ func (r *comparison) reportGoals(w io.Writer, row workload, summaries map[string
 			}
 			fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf(line, t.name+":", g.what, number(value), verdict), " "))
 		}
-		least := map[string]float64{"encrypted": 0.9, "gateway": row.gatewayGoal}[t.name]
-		if plain, measured := summaries["three"]; measured && least > 0 {
-			f := figure{goal: goal{least: least}, values: []float64{s.rate / plain.rate}}
+		minRatio := map[string]float64{"encrypted": 0.9, "gateway": row.gatewayGoal}[t.name]
+		if plain, measured := summaries["three"]; measured && minRatio > 0 {
+			f := figure{goal: goal{least: minRatio}, values: []float64{s.rate / plain.rate}}
 			verdict := fmt.Sprintf("%7s %s (CPU %s)", f.goal, f.verdict(), number(s.cpu/plain.cpu))
 			fmt.Fprintf(w, line+"\n", t.name+":", "rate, of three", number(f.values[0]), verdict)
 		}

@@ -22,7 +22,7 @@ func (r *comparison) withResidents(port int, measure measureFunc) measureFunc {
 			return sample{}, fmt.Errorf("start the primary's clients: %w", err)
 		}
 		s, err := measure(ctx, row, during)
-		_ = cmd.Process.Kill() // Wait tells whether the process had ended before.
+		_ = cmd.Process.Kill() // Wait reports whether the process had ended before.
 		if ended := cmd.Wait(); cmd.ProcessState == nil || cmd.ProcessState.Exited() {
 			return s, errors.Join(err, errors.New("the primary's clients stopped early"), ended)
 		}

@@ -91,16 +91,16 @@ func newObjectStore(ctx context.Context, name string, addrs []string, pids []int
 	return s, nil
 }
 
-func (s *objectStore) server(turn int64) *minio.Core { return s.servers[turn%int64(len(s.servers))] }
+func (s *objectStore) server(index int64) *minio.Core { return s.servers[index%int64(len(s.servers))] }
 
 // put sends an unsigned payload, as clients do over TLS.
-func (s *objectStore) put(ctx context.Context, turn int64, key string, data []byte) error {
-	_, err := s.server(turn).PutObject(ctx, s.bucket, key, bytes.NewReader(data), int64(len(data)), "", "", minio.PutObjectOptions{DisableContentSha256: true})
+func (s *objectStore) put(ctx context.Context, index int64, key string, data []byte) error {
+	_, err := s.server(index).PutObject(ctx, s.bucket, key, bytes.NewReader(data), int64(len(data)), "", "", minio.PutObjectOptions{DisableContentSha256: true})
 	return err
 }
 
-func (s *objectStore) get(ctx context.Context, turn int64, key string, size int) error {
-	body, _, _, err := s.server(turn).GetObject(ctx, s.bucket, key, minio.GetObjectOptions{})
+func (s *objectStore) get(ctx context.Context, index int64, key string, size int) error {
+	body, _, _, err := s.server(index).GetObject(ctx, s.bucket, key, minio.GetObjectOptions{})
 	if err != nil {
 		return err
 	}
@@ -112,14 +112,14 @@ func (s *objectStore) get(ctx context.Context, turn int64, key string, size int)
 	return err
 }
 
-func (s *objectStore) list(ctx context.Context, turn int64, prefix, after string) error {
-	return s.fetchPage(ctx, turn, url.Values{"list-type": {"2"}, "prefix": {prefix}, "start-after": {after}}, "<Contents>")
+func (s *objectStore) list(ctx context.Context, index int64, prefix, after string) error {
+	return s.fetchPage(ctx, index, url.Values{"list-type": {"2"}, "prefix": {prefix}, "start-after": {after}}, "<Contents>")
 }
 
 // fetchPage fetches a full page. It only counts the elements, because decoding the XML would take as long as the fastest servers do.
-func (s *objectStore) fetchPage(ctx context.Context, turn int64, query url.Values, element string) error {
+func (s *objectStore) fetchPage(ctx context.Context, index int64, query url.Values, element string) error {
 	query.Set("max-keys", fmt.Sprint(s3Page))
-	address, err := s.server(turn).Presign(ctx, http.MethodGet, s.bucket, "", time.Minute, query)
+	address, err := s.server(index).Presign(ctx, http.MethodGet, s.bucket, "", time.Minute, query)
 	if err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (b *versionsBench) s3Uploads(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitQuiet(ctx); err != nil {
 		return err
 	}
 	// With 4 MiB each, the clients would use up the TCP memory of the servers' kernel, which then drops everyone's packets.

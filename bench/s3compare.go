@@ -130,7 +130,7 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 	if err != nil {
 		return err
 	}
-	// measure tells where the time went and what the disk did for each byte, which shows caching and deduplication.
+	// measure prints where the time went and what the disk did for each byte, which shows caching and deduplication.
 	measure := func(what, unit string, work func() (value float64, bytes int64, err error)) error {
 		before := s.usage()
 		value, bytes, err := work()
@@ -139,7 +139,7 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 		}
 		client, servers := cpu(os.Getpid())-before.client, cpu(s.pids...)-before.servers
 		results.add(what, unit, k.name, value)
-		err = s.settle(ctx)
+		err = s.awaitQuiet(ctx)
 		line := fmt.Sprintf("  %-13s %5s %-5s  client %2.0f %% of CPU", what, number(value), unit, 100*client.Seconds()/(client+servers).Seconds())
 		if after := s.usage(); bytes > 0 {
 			line += fmt.Sprintf("; disk writes %s×, reads %s×", number(float64(after.written-before.written)/float64(bytes)), number(float64(after.read-before.read)/float64(bytes)))
@@ -154,7 +154,7 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 	if err := inOrder(ctx, extent{count: listed}, 2*s3Clients, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(n), nil) }); err != nil {
 		return err
 	}
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitQuiet(ctx); err != nil {
 		return err
 	}
 	err = measure("page of 1,000", "ms", func() (float64, int64, error) {
@@ -166,9 +166,9 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 	}
 
 	for _, size := range []int64{page, b.largeObjectSize()} {
-		what, unit, factor, least, putTime := "4 KiB", "/s", 1.0, int64(s3Clients), b.second
+		what, unit, factor, minCalls, putTime := "4 KiB", "/s", 1.0, int64(s3Clients), b.second
 		if size > page {
-			what, unit, factor, least, putTime = fmt.Sprint(size/piece, " MiB"), "MiB/s", float64(size/piece), largeObjects, 0
+			what, unit, factor, minCalls, putTime = fmt.Sprint(size/piece, " MiB"), "MiB/s", float64(size/piece), largeObjects, 0
 		}
 		// Each object begins at another of these bytes, because Garage stores equal blocks only once.
 		data := make([]byte, size+piece)
@@ -176,14 +176,14 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 		key := func(n int64) string { return fmt.Sprintf("%d/%08d", size, n) }
 		var count int64
 		err := measure("PUT "+what, unit, func() (rate float64, _ int64, err error) {
-			rate, count, err = callRate(ctx, least, putTime, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(n), data[n%piece:][:size]) })
+			rate, count, err = callRate(ctx, minCalls, putTime, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(n), data[n%piece:][:size]) })
 			return rate * factor, count * size, err
 		})
 		if err != nil {
 			return err
 		}
 		err = measure("GET "+what, unit, func() (float64, int64, error) {
-			rate, calls, err := callRate(ctx, least, b.second, func(ctx context.Context, n int64) error { return s.get(ctx, n, key(n*7919%count), int(size)) })
+			rate, calls, err := callRate(ctx, minCalls, b.second, func(ctx context.Context, n int64) error { return s.get(ctx, n, key(n*7919%count), int(size)) })
 			return rate * factor, calls * size, err
 		})
 		if err != nil {
@@ -193,15 +193,15 @@ func (b *versionsBench) measureStore(ctx context.Context, k storeKind, results *
 	return nil
 }
 
-// callRate runs s3Clients clients until they have made a least number of calls and a time has passed.
+// callRate runs s3Clients clients until they have made minCalls calls and a time has passed.
 // It returns the calls a second, and their number. The calls are numbered without a gap.
-func callRate(ctx context.Context, least int64, during time.Duration, call func(ctx context.Context, n int64) error) (float64, int64, error) {
+func callRate(ctx context.Context, minCalls int64, during time.Duration, call func(ctx context.Context, n int64) error) (float64, int64, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	var admitted, calls atomic.Int64
 	start := time.Now()
 	for range s3Clients {
 		g.Go(func() (err error) {
-			for err == nil && (admitted.Add(1) <= least || time.Since(start) < during) {
+			for err == nil && (admitted.Add(1) <= minCalls || time.Since(start) < during) {
 				err = call(ctx, calls.Add(1)-1)
 			}
 			return err
@@ -227,8 +227,8 @@ func (s *objectStore) usage() storeUsage {
 	return u
 }
 
-// settle waits up to ten seconds until the servers hardly compute or write, so that one row's remaining work does not slow the next.
-func (s *objectStore) settle(ctx context.Context) error {
+// awaitQuiet waits up to ten seconds until the servers hardly compute or write, so that one row's remaining work does not slow the next.
+func (s *objectStore) awaitQuiet(ctx context.Context) error {
 	const interval = 200 * time.Millisecond
 	defer unix.Sync()
 	for start := time.Now(); time.Since(start) < 10*time.Second; {

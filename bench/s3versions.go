@@ -52,7 +52,7 @@ func (b *versionsBench) s3VersionPages(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := plain.settle(ctx); err != nil {
+	if err := plain.awaitQuiet(ctx); err != nil {
 		return err
 	}
 	for range b.rounds {
@@ -93,7 +93,7 @@ func (b *versionsBench) s3VersionRates(ctx context.Context) (err error) {
 			s := []*objectStore{plain, versioned}[i]
 			puts[i], _, err = callRate(ctx, keys, b.second, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(n), data) })
 			if err == nil {
-				err = s.settle(ctx)
+				err = s.awaitQuiet(ctx)
 			}
 			if err == nil {
 				gets[i], _, err = callRate(ctx, s3Clients, b.second, func(ctx context.Context, n int64) error { return s.get(ctx, n, key(n), page) })

@@ -52,7 +52,7 @@ func TestCSINode(t *testing.T) {
 	t.Run("PublishNeedsThisVolumeStaged", n.publishNeedsThisVolumeStaged)
 	t.Run("LostNodeIsFenced", n.lostNodeIsFenced)
 	t.Run("DeadMountsAreRemoved", n.deadMountsAreRemoved)
-	t.Run("FailedFileSystemIsMountedAnew", n.failedFileSystemIsMountedAnew)
+	t.Run("FailedFileSystemIsMountedAgain", n.failedFileSystemIsMountedAgain)
 	t.Run("StuckStageIsEnded", n.stuckStageIsEnded)
 	t.Run("StatisticsDoNotPileUp", n.statisticsDoNotPileUp)
 	t.Run("XFSCloneMountsBesideOrigin", n.xfsCloneMountsBesideOrigin)
@@ -308,7 +308,7 @@ func (n twoNodes) deadMountsAreRemoved(t *testing.T) {
 	}
 }
 
-func (n twoNodes) failedFileSystemIsMountedAnew(t *testing.T) {
+func (n twoNodes) failedFileSystemIsMountedAgain(t *testing.T) {
 	c := n.a.claim(t, "failed", "xfs", 320, "")
 	must(t, put(c.use()+"/f", "synced"))
 	root, err := unix.Open(c.target("a"), unix.O_RDONLY|unix.O_CLOEXEC, 0)

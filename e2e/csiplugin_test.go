@@ -274,10 +274,10 @@ func (c *claim) size(within time.Duration) (int64, error) {
 	return r.Usage[0].Total, nil
 }
 
-func (c *claim) wantMebibytes(least, most int64) {
+func (c *claim) wantMebibytes(low, high int64) {
 	c.t.Helper()
-	if size, err := c.size(patience); err != nil || size < least<<20 || size > most<<20 {
-		c.t.Errorf("%s has %d MiB (%v), want %d to %d", c.name, size>>20, err, least, most)
+	if size, err := c.size(patience); err != nil || size < low<<20 || size > high<<20 {
+		c.t.Errorf("%s has %d MiB (%v), want %d to %d", c.name, size>>20, err, low, high)
 	}
 }
 

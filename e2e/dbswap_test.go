@@ -84,8 +84,8 @@ func TestKillDuringSwap(t *testing.T) {
 				Writes int64 `redis:"writes"`
 			}
 			eventually(t, "the database answers", func() bool { return r.MGet(ctx, "id", "writes").Scan(&have) == nil })
-			if least, more := acked[have.ID].Load(), unanswered[have.ID].Load(); have.Writes < least || have.Writes > least+more {
-				t.Fatalf("database %d has %d writes; %d were acknowledged, and %d unanswered", have.ID, have.Writes, least, more)
+			if sure, more := acked[have.ID].Load(), unanswered[have.ID].Load(); have.Writes < sure || have.Writes > sure+more {
+				t.Fatalf("database %d has %d writes; %d were acknowledged, and %d unanswered", have.ID, have.Writes, sure, more)
 			}
 			ids = append(ids, have.ID)
 		}

@@ -86,11 +86,11 @@ func TestDatabaseTransfers(t *testing.T) {
 	source.Must("FUNCTION", "LOAD", rdbtest.Library)
 	primary, other := newRedisServer(t), newRedisServer(t, "--roles", "gateway")
 	primary.start()
-	near := primary.client()
-	near.Run("SET old 1\nSELECT 1\nDEL nothing\nSELECT 0") // This opens both databases here before the other server joins.
+	local := primary.client()
+	local.Run("SET old 1\nSELECT 1\nDEL nothing\nSELECT 0") // This opens both databases here before the other server joins.
 	other.args = append(other.args, "--join", primary.api(), "--token", strings.TrimSpace(primary.atoll("token", "create", "-q")))
 	other.start()
-	far := other.client()
+	remote := other.client()
 	same := func(file []byte) {
 		t.Helper()
 		rdbtest.Same(t, source, rdbtest.Start(t, program, file))
@@ -101,7 +101,7 @@ func TestDatabaseTransfers(t *testing.T) {
 	if out := other.atoll("db", "import", dir, "db0", "--overwrite"); !strings.Contains(out, "3 keys and 1 library") {
 		t.Error(out)
 	}
-	near.Want("42", "FCALL", "answer", "0")
+	local.Want("42", "FCALL", "answer", "0")
 	other.atoll("snapshot", "db0")
 	same([]byte(other.atoll("db", "export", "db0", "-")))
 	path := filepath.Join(other.dir, "fetched.rdb")
@@ -111,18 +111,18 @@ func TestDatabaseTransfers(t *testing.T) {
 		t.Fatal(err)
 	}
 	same(fetched)
-	far.Want("OK", "MIGRATE", "127.0.0.1", source.Port, "greeting", "9", "60000")
-	near.Want("0", "EXISTS", "greeting")
+	remote.Want("OK", "MIGRATE", "127.0.0.1", source.Port, "greeting", "9", "60000")
+	local.Want("0", "EXISTS", "greeting")
 	source.Run("SELECT 9\nRENAME greeting arrived\nFLUSHDB\nSELECT 0")
 	same([]byte(other.atoll("db", "export", "db0@last", "-")))
 
-	far.Run("SELECT 1\nREPLICAOF 127.0.0.1 " + source.Port + " DB 0")
-	eventually(t, "the database follows", func() bool { return strings.Contains(far.Must("ROLE"), " connected ") })
+	remote.Run("SELECT 1\nREPLICAOF 127.0.0.1 " + source.Port + " DB 0")
+	eventually(t, "the database follows", func() bool { return strings.Contains(remote.Must("ROLE"), " connected ") })
 	source.Run("SET greeting followed")
 	source.Want("1", "WAIT", "1", "100000")
-	far.Want("followed", "GET", "greeting")
-	far.Want("-READONLY", "DEL", "greeting")
-	far.Run("REPLICAOF NO ONE\nDEL greeting")
+	remote.Want("followed", "GET", "greeting")
+	remote.Want("-READONLY", "DEL", "greeting")
+	remote.Run("REPLICAOF NO ONE\nDEL greeting")
 
 	if r := command(t, other.env, "secret\n", atollPath, "user", "add", "alice", "--server", other.socket()); r.code != 0 {
 		t.Fatal(r.err)

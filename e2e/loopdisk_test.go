@@ -37,7 +37,7 @@ func (d *loopDisks) mount(dir string) {
 	run(d.t, "mount", "-o", "loop,commit=600,noinit_itable", d.images[dir], dir)
 }
 
-// fail ends all writing to a disk at once. Its page cache and uncommitted metadata are never written.
+// fail ends all writing to a disk immediately. Its page cache and uncommitted metadata are never written.
 func (d *loopDisks) fail(dir string) {
 	const shutdown, noLogFlush = 0x8004587d, 2 // These are EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH.
 	f, err := os.Open(dir)

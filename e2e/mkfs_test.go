@@ -59,7 +59,7 @@ func TestMkfsKeepsData(t *testing.T) {
 
 	write("zeros", "64M", make([]byte, 1<<20), 1<<20)
 	if r := attach("zeros"); r.code != 0 || !strings.Contains(r.err, "was blank and is formatted") {
-		t.Fatalf("a volume of zeros is not formatted, or nobody is told: %s", r.err)
+		t.Fatalf("a volume of zeros is not formatted, or that is not reported: %s", r.err)
 	}
 	c, super := dial(t, s.uri(prefix+"zeros")), make([]byte, 4096)
 	defer c.Close()

@@ -18,8 +18,8 @@ import (
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-// ownClient uses what it has open, and checks what it wrote in the turn before.
-type ownClient func(turn byte) error
+// ownClient uses what it has open, and checks what it wrote in the round before.
+type ownClient func(round byte) error
 
 // Atoll's own clients know one server, which is also the primary of all their media. They go on when it is killed,
 // and when it hangs.
@@ -70,22 +70,22 @@ func testOwnClients(t *testing.T, hang bool) {
 	clients := map[string]ownClient{
 		"Go": goVolumeClient(t, own), "cbd": cbdClient(t, conf), "curvefs": curvefsClient(t, conf), "mount": residentClient(program),
 		"mount with a list": residentClient(listed),
-		"command": func(turn byte) error {
-			return asRoot(own.api()+","+other.api(), "volume", "create", fmt.Sprint("new", turn), "1M")
+		"command": func(round byte) error {
+			return asRoot(own.api()+","+other.api(), "volume", "create", fmt.Sprint("new", round), "1M")
 		},
 	}
-	takeTurn(t, clients, 1)
+	runRound(t, clients, 1)
 	if hang {
 		own.freeze()
 	} else {
 		own.kill()
 	}
-	takeTurn(t, clients, 2)
-	takeTurn(t, clients, 3)
-	if hang { // The writes of turn 2 are still in its sockets, and must not land now.
+	runRound(t, clients, 2)
+	runRound(t, clients, 3)
+	if hang { // The writes of round 2 are still in its sockets, and must not be applied now.
 		own.signal(syscall.SIGCONT)
 		eventually(t, "the server is back", func() bool { return own.try("fs", "check", "files").code == 0 })
-		takeTurn(t, clients, 4)
+		runRound(t, clients, 4)
 	}
 	allWork(t, "in the end", program)
 	allWork(t, "in the end", listed)
@@ -128,12 +128,12 @@ func pairWithUser(t *testing.T, user ...string) (first, gateway *server) {
 	return first, gateway
 }
 
-func takeTurn(t *testing.T, clients map[string]ownClient, turn byte) {
+func runRound(t *testing.T, clients map[string]ownClient, round byte) {
 	var wg sync.WaitGroup
 	for name, use := range clients {
 		wg.Go(func() {
-			if err := use(turn); err != nil {
-				t.Errorf("%s in turn %d: %v", name, turn, err)
+			if err := use(round); err != nil {
+				t.Errorf("%s in round %d: %v", name, round, err)
 			}
 		})
 	}
@@ -142,17 +142,17 @@ func takeTurn(t *testing.T, clients map[string]ownClient, turn byte) {
 	}
 }
 
-// blockClient writes the turn's number to one of two blocks. In turn 2 that write is the first request after the
-// fault; turn 3 overwrites it.
+// blockClient writes the round's number to one of two blocks. In round 2 that write is the first request after the
+// fault; round 3 overwrites it.
 func blockClient(write, read func(p []byte, off int64) error) ownClient {
 	offsets := []int64{0, blockSize, 0, 0, blockSize}
 	want := make([]byte, 2*blockSize)
-	return func(turn byte) error {
-		block, got := bytes.Repeat([]byte{turn}, blockSize), make([]byte, len(want))
-		copy(want[offsets[turn]:], block)
-		err := errors.Join(write(block, offsets[turn]), read(got, 0))
+	return func(round byte) error {
+		block, got := bytes.Repeat([]byte{round}, blockSize), make([]byte, len(want))
+		copy(want[offsets[round]:], block)
+		err := errors.Join(write(block, offsets[round]), read(got, 0))
 		if err == nil && !bytes.Equal(got, want) {
-			err = fmt.Errorf("the blocks are of turns %d and %d, want %d and %d", got[0], got[blockSize], want[0], want[blockSize])
+			err = fmt.Errorf("the blocks are of rounds %d and %d, want %d and %d", got[0], got[blockSize], want[0], want[blockSize])
 		}
 		return err
 	}

@@ -58,8 +58,8 @@ func (c *peerCluster) moveTo(subnet int) {
 	c.write(c.hosts, hosts)
 }
 
-// settled waits until every server knows three voting controllers that are up, and no others.
-func (c *peerCluster) settled() {
+// awaitVoters waits until every server knows three voting controllers that are up, and no others.
+func (c *peerCluster) awaitVoters() {
 	c.t.Helper()
 	for _, s := range c.all {
 		eventually(c.t, "three controllers", func() bool {
@@ -87,7 +87,7 @@ func TestPeers(t *testing.T) {
 		for _, s := range servers {
 			s.spawn()
 		}
-		c.settled()
+		c.awaitVoters()
 	}
 	killAll := func() {
 		for _, s := range c.all {

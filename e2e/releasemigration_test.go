@@ -80,21 +80,21 @@ func interruptMigration(t *testing.T, c *cluster, r release) {
 // openMembership is the start of a server up to its migration. stop is not nil if there is something to undo.
 func openMembership(ctx context.Context, s *server, name string) (m *member.Membership, stop func() error, err error) {
 	cfg := &member.Config{Data: s.data, Host: name, Roles: []string{member.ControllerRole}, Listen: s.api(), Net: host.TCP{}}
-	home, err := member.OpenHome(ctx, cfg)
+	dataDir, err := member.OpenHome(ctx, cfg)
 	if err != nil {
 		return nil, nil, err
 	}
 	var group sync.WaitGroup
 	log := slog.New(slog.NewTextHandler(s.log, nil))
 	m = member.New(member.Options{
-		Config: cfg, DataDir: home, Group: &group, Log: log, Level: catalog.Level,
+		Config: cfg, DataDir: dataDir, Group: &group, Log: log, Level: catalog.Level,
 		Session: func() *catalog.Session { return nil }, Leads: func() bool { return false },
 		Note: func(context.Context, catalog.Event) {}, Fail: func(err error) { log.Error("etcd member failed", "err", err) },
 	})
 	return m, func() error {
 		err := m.CloseCatalog()
 		group.Wait()
-		return errors.Join(err, home.Close())
+		return errors.Join(err, dataDir.Close())
 	}, m.OpenCatalog(ctx)
 }
 

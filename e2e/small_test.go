@@ -109,16 +109,16 @@ func (m *smallMedia) useAll(t *testing.T, from, to int, write bool) {
 }
 
 // used returns the bytes in use on the fullest node.
-func (m *smallMedia) used(t *testing.T) (most int64) {
+func (m *smallMedia) used(t *testing.T) (peak int64) {
 	t.Helper()
 	resp, err := m.api.Cluster.ListNodes(t.Context(), &atollv1.ListNodesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range resp.Nodes {
-		most = max(most, n.TotalBytes-n.FreeBytes)
+		peak = max(peak, n.TotalBytes-n.FreeBytes)
 	}
-	return most
+	return peak
 }
 
 // Media with 4 KiB each survive SIGKILL and take so little that 3,000 leave 80 % of disks of 2 GiB free. The test is

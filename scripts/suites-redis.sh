@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the test suite of Redis 7.0.15 against the door for Redis, and then real job queues and
+# Runs the test suite of Redis 7.0.15 against the Redis gateway, and then real job queues and
 # Sentinel clients against three servers; arguments are for go test.
 # ATOLL_REDIS_SOURCE names a folder with that source. Without it Debian 12's source package is
 # fetched into a temporary one, which needs no root and leaves apt's own lists as they are.

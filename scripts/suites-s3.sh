@@ -110,7 +110,7 @@ build_short_days() {
     sed -Ei "s/^((const |\s)$constant +=).*/\1 $value/" "$copy"
   done <<'END'
 gateway/s3/lifecycle.go day 9 * time.Second
-gateway/s3/expire.go clockDoubt 100 * time.Millisecond
+gateway/s3/expire.go clockProbation 100 * time.Millisecond
 server/frontend/s3/expiry.go firstExpiry 200 * time.Millisecond
 server/frontend/s3/expiry.go expiryEvery 200 * time.Millisecond
 END

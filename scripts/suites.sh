@@ -5,7 +5,7 @@
 # names others. Of LTP all runs that is there of the groups about files but for scripts/ltp.txt.
 # PostgreSQL is killed while it writes, and the server below it. Last a program is built by Go
 # on the mount, with its sources, cache and all. ONLY="fsx postgres" names some of these.
-# What is not there is told, and a failure if ONLY names it.
+# What is not there is reported, and a failure if ONLY names it.
 set -euo pipefail
 suites=${ATOLL_SUITES:?names no folder with the suites; see the head of scripts/suites.sh}
 suites=$(cd "$suites" && pwd)

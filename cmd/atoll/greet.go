@@ -24,7 +24,7 @@ func watchedByPerson(cfg *server.Config) bool {
 	})
 }
 
-// greet tells where a server listens and what to do next. It leaves out what it cannot find out.
+// greet prints where a server listens and what to do next. It leaves out what it cannot find out.
 func greet(ctx context.Context, w io.Writer, srv *server.Server) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

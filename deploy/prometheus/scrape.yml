@@ -1,4 +1,4 @@
-# For scrape_configs in prometheus.yml: every server tells about itself, and the one
+# For scrape_configs in prometheus.yml: every server reports about itself, and the one
 # whose controller is elected about the cluster, too.
 - job_name: atoll
   # Beyond loopback the API speaks TLS; its CA is what "atoll user certificate"

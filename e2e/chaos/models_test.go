@@ -18,8 +18,8 @@ func TestCounterModel(t *testing.T) {
 	judged(t, "the same value acknowledged twice", c.saw(5, 1), true)
 	judged(t, "more than was sent", c.saw(8, 1), true)
 	judged(t, "an increment", c.saw(6, 1), false)
-	judged(t, "the unknown increment lands late", c.saw(7, 0), false)
-	judged(t, "it lands again", c.saw(8, 0), true)
+	judged(t, "the unknown increment takes effect late", c.saw(7, 0), false)
+	judged(t, "it takes effect again", c.saw(8, 0), true)
 	judged(t, "it is gone again", c.saw(6, 0), true)
 }
 
@@ -30,7 +30,7 @@ func TestSequenceModel(t *testing.T) {
 	judged(t, "a refused element", s.saw([]int64{1, 3, 4}), true)
 	judged(t, "a repeated element", s.saw([]int64{1, 2, 2, 3}), true)
 	judged(t, "without the unknown element", s.saw([]int64{1, 3}), false)
-	judged(t, "it lands late", s.saw([]int64{1, 3, 2}), false)
+	judged(t, "it takes effect late", s.saw([]int64{1, 3, 2}), false)
 	judged(t, "it is gone again", s.saw([]int64{1, 3}), true)
 }
 

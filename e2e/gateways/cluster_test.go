@@ -98,8 +98,8 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 		t.Fatal(err)
 	}
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
-	home := filepath.Join(c.dir, name)
-	s := &server{name: name, api: addr(0), nbd: addr(3), redis: addr(4), log: home + ".log"}
+	dataDir := filepath.Join(c.dir, name)
+	s := &server{name: name, api: addr(0), nbd: addr(3), redis: addr(4), log: dataDir + ".log"}
 	log, err := os.Create(s.log)
 	if err != nil {
 		t.Fatal(err)
@@ -109,17 +109,17 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 	// there. This spelling gets both and stays on loopback.
 	redis := strings.Replace(s.redis, "127.0.0.1", "LOCALHOST", 1)
 	cmd := exec.Command(program, append([]string{
-		"server", "--data", home, "--host", name, "--listen", s.api, "--nbd", s.nbd, "--nbd-auth", "users",
+		"server", "--data", dataDir, "--host", name, "--listen", s.api, "--nbd", s.nbd, "--nbd-auth", "users",
 		"--redis", redis, "--curve-auth", "strict", "--curve-sizes", "any",
 	}, flags...)...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run"}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + dataDir + ".run"}
 	cmd.Env = append(cmd.Env, "ATOLL_FOLLOW_AFTER=0") // Remote media stay remote.
 	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) == "" {
 		s.s3 = addr(5)
 		cmd.Args = append(cmd.Args, "--s3", s.s3)
 	}
 	cmd.Dir, cmd.Stdout, cmd.Stderr = c.dir, log, log
-	if s.process, err = rig.Launch(t.Context(), cmd, home+".notify"); err != nil {
+	if s.process, err = rig.Launch(t.Context(), cmd, dataDir+".notify"); err != nil {
 		t.Fatalf("server %s: %v\n%s", name, err, s.tail(25))
 	}
 	t.Cleanup(func() {
@@ -128,15 +128,15 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 			t.Logf("log of server %s:\n%s", name, s.tail(25))
 		}
 	})
-	s.logIn(t, home)
+	s.logIn(t, dataDir)
 	return s
 }
 
 // logIn connects to the server's own socket, and reads its token.
-func (s *server) logIn(t *testing.T, home string) {
-	token, err := os.ReadFile(filepath.Join(home, "credential"))
+func (s *server) logIn(t *testing.T, dataDir string) {
+	token, err := os.ReadFile(filepath.Join(dataDir, "credential"))
 	if err == nil {
-		s.root, err = api.NewClient("unix:"+filepath.Join(home, "api.sock"), api.Credential{}, nil)
+		s.root, err = api.NewClient("unix:"+filepath.Join(dataDir, "api.sock"), api.Credential{}, nil)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -60,14 +60,14 @@ func TestNoGatewayAdmitsAfterARestore(t *testing.T) {
 // recoverStore restarts the controller on a catalog that was loaded like a backup.
 func (c *cluster) recoverStore(t *testing.T) {
 	c.store.stop(t)
-	home, before := filepath.Join(c.dir, c.store.name), c.store.process.Command()
-	out, err := exec.Command(before.Path, "cluster", "recover", "--data", home).CombinedOutput()
+	dataDir, before := filepath.Join(c.dir, c.store.name), c.store.process.Command()
+	out, err := exec.Command(before.Path, "cluster", "recover", "--data", dataDir).CombinedOutput()
 	if err != nil {
 		t.Fatalf("recover: %v\n%s", err, out)
 	}
 	cmd := exec.Command(before.Path, before.Args[1:]...)
 	cmd.Env, cmd.Dir = slices.Clone(before.Env), before.Dir
-	if c.store.process, err = rig.Launch(t.Context(), cmd, home+".notify"); err != nil {
+	if c.store.process, err = rig.Launch(t.Context(), cmd, dataDir+".notify"); err != nil {
 		t.Fatalf("start the recovered server: %v", err)
 	}
 }

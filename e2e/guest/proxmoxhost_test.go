@@ -150,7 +150,7 @@ func (h *pveHost) try(call ...any) (a pveAnswer) {
 }
 
 // call makes a call that must succeed without a warning, and returns its first result as text. Only a helper
-// that gave up on telling the cluster of its end may warn, because a failover can take longer than it waits.
+// that gave up on notifying the cluster of its end may warn, because a failover can take longer than it waits.
 func (h *pveHost) call(call ...any) string {
 	h.c.t.Helper()
 	a := h.try(call...)

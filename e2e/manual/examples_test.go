@@ -86,13 +86,13 @@ func TestExamples(t *testing.T) {
 		if admin {
 			steps = append(steps, step{line: strings.Count(string(text), "\n"), command: "restart_all"})
 		}
-		turn := single
+		slots := single
 		if makesMachines.Match(text) {
-			turn = several
+			slots = several
 		}
 		all.Go(func() {
-			turn <- struct{}{}
-			defer func() { <-turn }()
+			slots <- struct{}{}
+			defer func() { <-slots }()
 			t.Run(filepath.Base(name), func(t *testing.T) {
 				tiertest.Cluster(t)
 				sh := startShell(t, bin)

@@ -15,7 +15,7 @@ type logFile struct {
 	f     *os.File
 	mu    sync.Mutex
 	end   []byte
-	crash string // the first line that tells of a panic
+	crash string // the first line that reports a panic
 }
 
 const logTail = 256 << 10

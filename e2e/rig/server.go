@@ -127,7 +127,7 @@ func (s *Server) Pid() int {
 	return s.cmd.Process.Pid
 }
 
-// ended tells how the process ended, nil while it runs.
+// ended reports how the process ended, nil while it runs.
 func (s *Server) ended() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// Auditor is told of calls that changed something, may have done so, or were refused. It does not wait.
+// Auditor is notified of calls that changed something, may have done so, or were refused. It does not wait.
 type Auditor interface {
 	Noted(ctx context.Context, c Call)
 }

@@ -20,11 +20,11 @@ func TestListingsShareMemory(t *testing.T) {
 			const size, fit = 1 << 20, 2
 			share := budget.NewShare(budget.HTTP, fit*size*listingFactor)
 			var mu sync.Mutex
-			now, most := map[string]int{}, map[string]int{}
+			now, peak := map[string]int{}, map[string]int{}
 			count := func(what string, d time.Duration) {
 				mu.Lock()
 				now[what]++
-				most[what] = max(most[what], now[what])
+				peak[what] = max(peak[what], now[what])
 				mu.Unlock()
 				time.Sleep(d)
 				mu.Lock()
@@ -50,8 +50,8 @@ func TestListingsShareMemory(t *testing.T) {
 				wg.Go(func() { handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil)) })
 			}
 			wg.Wait()
-			if most["building"] > maxBuilding || most["held"] != fit+1 || (most["refused"] > 0) != (clients > 100) || share.Used() != 0 {
-				t.Errorf("%d clients: at most %v, and %d bytes stay claimed", clients, most, share.Used())
+			if peak["building"] > maxBuilding || peak["held"] != fit+1 || (peak["refused"] > 0) != (clients > 100) || share.Used() != 0 {
+				t.Errorf("%d clients: at most %v, and %d bytes stay claimed", clients, peak, share.Used())
 			}
 		})
 	}

@@ -6,7 +6,7 @@ import "context"
 type Peer struct {
 	Address  string
 	Loopback bool
-	// UID owns the socket of a peer on loopback. It is UnknownUID if the kernel has not told.
+	// UID owns the socket of a peer on loopback. It is UnknownUID if the kernel has not reported it.
 	UID uint32
 	// Trusted is set for a peer on loopback whose account needs no login. Otherwise Distrust may say why it does.
 	Trusted  bool

@@ -8,7 +8,7 @@ import (
 
 // From format level 7 on, the leader keeps the webhook's progress under /atoll/1/alerts:
 //
-//	webhook       the time at which that webhook was set; another webhook starts anew
+//	webhook       the time at which that webhook was set; another webhook starts over
 //	tested        the receiver has accepted the test message
 //	alerts        at most 100, the oldest first, each until the receiver has accepted its end
 //	  id          the same in all messages about it

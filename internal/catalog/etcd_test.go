@@ -82,15 +82,15 @@ func TestStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := <-lines; got != "invalid fenced" {
-		t.Errorf("the first owner says %q", got)
+		t.Errorf("the first primary says %q", got)
 	}
 	if now := must(c.Head(ctx, m.ID))(t); now.Rev != h.Rev {
 		t.Errorf("the head was changed to %+v", now)
 	}
 }
 
-// ownerChild becomes the primary of the only medium. When its input ends, it prints whether it still is.
-func ownerChild(socket string) {
+// primaryChild becomes the primary of the only medium. When its input ends, it prints whether it still is.
+func primaryChild(socket string) {
 	fail := func(err error) {
 		if err != nil {
 			fmt.Println("error", err)

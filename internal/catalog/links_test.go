@@ -36,7 +36,7 @@ func TestWhichPrimaryHandsOver(t *testing.T) {
 		{"all sick", "abc", "ab ac ba bc ca cb", ""},
 		{"two closed ports", "abc", "ba ca ab cb", "ca"},
 		{"a pair", "ab", "ab ba", ""},
-		{"the last neighbour of a sick server gets only its media", "abcde", "ba ca da", "ae"},
+		{"the last peer of a sick server gets only its media", "abcde", "ba ca da", "ae"},
 	} {
 		links := linkedState(c.servers, strings.Fields(c.cuts)).Links()
 		var moves []string

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if socket := os.Getenv("ATOLL_TEST_OWNER_CHILD"); socket != "" {
-		ownerChild(socket)
+		primaryChild(socket)
 		return
 	}
 	code := m.Run()

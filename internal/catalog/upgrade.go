@@ -133,7 +133,7 @@ func (c *Catalog) StoredState(ctx context.Context) (*State, error) {
 }
 
 // Finalize raises the cluster's format level to that of its servers, unless dryRun is set. It reads the
-// state anew, because the step cannot be undone, and returns ErrVersion while a server is older.
+// state again, because the step cannot be undone, and returns ErrVersion while a server is older.
 func (c *Catalog) Finalize(ctx context.Context, dryRun bool) (Upgrade, error) {
 	fresh, err := c.StoredState(ctx)
 	if err != nil {

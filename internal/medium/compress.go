@@ -27,8 +27,8 @@ const (
 	// A sample has sampleSpots runs of sampleBlocks blocks.
 	sampleSpots  = 32
 	sampleBlocks = 4
-	// LeastSaving is the part of a sample that compression must save.
-	LeastSaving = 1.0 / 8
+	// MinSaving is the part of a sample that compression must save.
+	MinSaving = 1.0 / 8
 )
 
 // CompressedSize returns how many bytes a block would take in a compressed segment.
@@ -73,7 +73,7 @@ func (c *copier) compressible(ctx context.Context) (bool, error) {
 	for block := range slices.Chunk(buf.Bytes(), atoll.BlockSize) {
 		size += c.m.CompressedSize(block)
 	}
-	return blocks > 0 && float64(size) <= (1-LeastSaving)*float64(blocks*atoll.BlockSize), nil
+	return blocks > 0 && float64(size) <= (1-MinSaving)*float64(blocks*atoll.BlockSize), nil
 }
 
 // readPlaintext is read, and decrypts the blocks.
@@ -128,10 +128,10 @@ type frameGroup struct {
 // compress makes all frames, and gives the encoder its shape. The caller releases c.memory.
 func (c *compressor) compress(ctx context.Context) error {
 	e := c.e
-	working := int64(e.code.Data) * groupMemory // Each data shard may make a group again.
-	if e.leisure == nil || e.recompresses() {   // It frees space, so it must not wait for new work.
+	working := int64(e.code.Data) * groupMemory  // Each data shard may make a group again.
+	if e.background == nil || e.recompresses() { // It frees space, so it must not wait for new work.
 		c.memory.Set(working)
-	} else if err := c.memory.Wait(e.leisure, working); err != nil {
+	} else if err := c.memory.Wait(e.background, working); err != nil {
 		return fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
 	}
 	c.salt = e.m.newSalt() // The key is older than every salt of the cargo.

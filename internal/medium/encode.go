@@ -160,16 +160,16 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
 	e.compress, e.optional = policy.Compress, !policy.NeedsShards()
 	if e.compress && !qos.Paced(ctx) {
-		defer m.haste.demand()()
+		defer m.urgency.demand()()
 	}
 	if err := acquire(ctx, m.encodes); err != nil {
 		return 0, fmt.Errorf("encode segments of medium %v: %w", m.id, err)
 	}
 	defer func() { <-m.encodes }()
 	if e.compress && qos.Paced(ctx) {
-		leisure, end := m.haste.leisure(ctx)
+		background, end := m.urgency.background(ctx)
 		defer end()
-		e.leisure, ctx = leisure, qos.WithPacer(ctx, leisurePacer{leisure})
+		e.background, ctx = background, qos.WithPacer(ctx, backgroundPacer{background})
 	}
 	if err := e.load(ctx, cargo); err != nil {
 		return 0, err
@@ -209,7 +209,7 @@ type encoder struct {
 	optional   bool            // Only data that is worth compressing needs a coded segment.
 	left       []atoll.Ordinal // These segments stay, because they are not worth it.
 	compressor *compressor     // It is set if some of the cargo is worth it.
-	leisure    context.Context // It is set for background work, and ends when a compaction waits for that.
+	background context.Context // It is set for background work, and ends when a compaction waits for that.
 }
 
 // cargoPiece is where some blocks of the coded segment come from.

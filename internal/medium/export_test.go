@@ -24,7 +24,7 @@ func (m *Medium) ForgetDropped(ctx context.Context) error {
 	})
 }
 
-// WriteNote repeats a head in the log, as the owner does when it has read that head a moment before.
+// WriteNote repeats a head in the log, as the primary does when it has read that head a moment before.
 func (m *Medium) WriteNote(ctx context.Context, h catalog.Head) error {
 	_, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
 	return err

@@ -116,7 +116,7 @@ type Medium struct {
 	ages      atomic.Pointer[ages]
 	copies    chan struct{} // room for those who compact at once
 	encodes   chan struct{} // room for one: whoever encodes
-	haste     haste
+	urgency   urgency
 	moves     chan struct{} // room for one: whoever has copied and changes the manifest
 	manifests chan struct{} // room for one: whoever writes a manifest
 	updates   chan struct{} // room for one: whoever changes the record

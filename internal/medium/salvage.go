@@ -100,8 +100,8 @@ func (m *Medium) salvageSegment(ctx context.Context, u catalog.Unsealed) ([]cata
 	tails, silent := m.fenceReplicas(ctx, u.Seg, members)
 	alone := catalog.Head{Epoch: m.epoch, Unsealed: []catalog.Unsealed{u}}
 	sealed, err := recoverUnsealed(ctx, m.opts.Nodes, alone, false)
-	var doubt *stream.DoubtError
-	if !errors.As(err, &doubt) || doubt.Full {
+	var unverified *stream.DoubtError
+	if !errors.As(err, &unverified) || unverified.Full {
 		return sealed, err
 	}
 	// The manifest may count live blocks in the segment, so it must not be dropped as empty.

@@ -29,7 +29,7 @@ func TestStoredTableFollowsChanges(t *testing.T) {
 				b.m.Live(first+atoll.Ordinal(i), -min(live, blocks))
 			}
 		}
-		mostDeltas := 0
+		peakDeltas := 0
 		for round := range uint64(100) {
 			for i := range uint64(rng.IntN(12)) {
 				must(t, b.put(rng.Uint64N(40), 100*round+i))
@@ -58,14 +58,14 @@ func TestStoredTableFollowsChanges(t *testing.T) {
 			synctest.Sleep(time.Second)
 			must(t, b.m.CompareStored(ctx))
 			must(t, readAll(b.m, b.cur))
-			mostDeltas = max(mostDeltas, b.m.Deltas())
+			peakDeltas = max(peakDeltas, b.m.Deltas())
 			if rng.IntN(10) == 0 {
 				must(t, b.m.Close(ctx))
 				b = mustBook(t, o, id)
 			}
 		}
-		if mostDeltas < 2 || mostDeltas > 12 {
-			t.Errorf("the manifests had up to %d deltas", mostDeltas)
+		if peakDeltas < 2 || peakDeltas > 12 {
+			t.Errorf("the manifests had up to %d deltas", peakDeltas)
 		}
 	})
 }

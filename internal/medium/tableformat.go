@@ -25,7 +25,7 @@ import (
 //	       a salt (8); number of unverified replicas (from bit 9)
 //	copyset, length, size as made, live blocks
 //	with a remap: its ordinal, copyset, block, blocks and checksum; the number of
-//	       segments that it leads to, or 0 if only the remap tells; for each its
+//	       segments that it leads to, or 0 if only the remap says; for each its
 //	       ordinal, less that of the one before, and the number of blocks there
 //	with a code: data shards, parity shards
 //	with a salt: the salt

@@ -74,16 +74,16 @@ func (m *Medium) followRecord(ctx context.Context) {
 		case <-m.minimumUsed:
 			m.followMinimum(ctx)
 		case <-m.recordDoubt:
-			m.settleRecord(ctx)
+			m.resolveUpdate(ctx)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// settleRecord finds out what became of an Update that timed out. It writes the record, so that a transaction which is
+// resolveUpdate finds out what became of an Update that timed out. It writes the record, so that a transaction which is
 // still on its way can no longer succeed. If the catalog takes no writes, as when it is full, a read must do.
-func (m *Medium) settleRecord(ctx context.Context) {
+func (m *Medium) resolveUpdate(ctx context.Context) {
 	if sleep(ctx, rereadEvery) != nil || m.check() != nil || m.Update(ctx, func(*catalog.Medium) {}) == nil {
 		return
 	}

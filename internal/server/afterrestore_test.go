@@ -304,7 +304,7 @@ func testChangesOutlastOldBackup(t *testing.T) {
 	wantFirstByte(t, s, "after", 1)
 }
 
-// The old disks were down when the new nodes joined, so nothing on them tells of those.
+// The old disks were down when the new nodes joined, so nothing on them mentions those.
 func TestReconciliationThatMissedNodes(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -353,7 +353,7 @@ func testReconciliationThatMissedNodes(t *testing.T) {
 	mustStop(t, old)
 	restore()
 	defer mustStop(t, r.start(oldCfg))
-	time.Sleep(virtualtest.Limit(10*time.Second, time.Second)) // This time, the old disks tell of the others.
+	time.Sleep(virtualtest.Limit(10*time.Second, time.Second)) // This time, the old disks mention the others.
 	late = r.start(lateCfg)
 	defer mustStop(t, late)
 	awaitReconciled(t, s)

@@ -80,7 +80,7 @@ func TestNoSpaceAlarmIsCleared(t *testing.T) {
 			dev = open(t, s, "disk")
 			verify(t, dev, 2)
 			export.Release(dev)
-			eventually(t, "an event tells of the alarm", func() bool {
+			eventually(t, "an event reports the alarm", func() bool {
 				events, _, _ := s.cat.Events(ctx, "")
 				return slices.ContainsFunc(events, func(e catalog.Event) bool { return strings.Contains(e.Text, "alarm cleared") })
 			})

@@ -88,7 +88,7 @@ func (s *Server) openGateways() (open []health.OpenGateway) {
 	return open
 }
 
-// redisHost returns the host that Sentinel clients are told for this server.
+// redisHost returns the host that Sentinel clients are given for this server.
 func (c *Config) redisHost() string {
 	return cmp.Or(c.RedisAdvertise, redisfront.ClientHost(c.advertised(c.Redis), c.Listen, c.Advertise))
 }

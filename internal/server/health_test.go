@@ -251,7 +251,7 @@ func testDamageIsShown(t *testing.T) {
 	if st := check(); !hasProblem(st, "medium-damaged") || st.Health != "critical" {
 		t.Errorf("after a loss: %v", st.Problems)
 	}
-	eventually(t, "an event tells of it", func() bool {
+	eventually(t, "an event reports it", func() bool {
 		events, _, _ := s.cat.Events(t.Context(), "")
 		return slices.ContainsFunc(events, func(e catalog.Event) bool { return e.Level == "error" && e.Object == "secret" })
 	})

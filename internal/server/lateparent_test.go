@@ -26,7 +26,7 @@ func testBackupFromBeforeACloneGotItsParent(t *testing.T) {
 	clienttest.CreateVersion(t, clienttest.API(t, s), "first", "parent")
 	clienttest.Succeeds(t)(s.control.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "clone", SizeBytes: size}))
 	backup, parent, clone := backUp(t, s), clienttest.MediumID(t, s, "parent"), clienttest.MediumID(t, s, "clone")
-	clienttest.NoError(t, s.Media().Settled(ctx, parent))
+	clienttest.NoError(t, s.Media().AwaitVersions(ctx, parent))
 	clienttest.WantError(t, s.cat.SetParent(ctx, parent, clone, 1, size), atoll.ErrInvalid)
 	clienttest.NoError(t, s.cat.SetParent(ctx, clone, parent, 1, size))
 	clienttest.CreateVersion(t, clienttest.API(t, s), "first", "clone")

@@ -220,10 +220,10 @@ func writeAndLocate(t *testing.T, s *Server, name string) (nodes []atoll.NodeID)
 	h, _ := hosted(s, name)
 	placed, err := h.Medium().Placement(t.Context())
 	noError(t, err)
-	var most int64
+	var largest int64
 	for _, p := range placed {
-		if p.NodeBytes > most {
-			most, nodes = p.NodeBytes, s.cat.State().Copysets[p.Copyset].Nodes[max(1, p.Code.Data)-1:]
+		if p.NodeBytes > largest {
+			largest, nodes = p.NodeBytes, s.cat.State().Copysets[p.Copyset].Nodes[max(1, p.Code.Data)-1:]
 		}
 	}
 	return nodes

@@ -69,9 +69,9 @@ func testMissedNodesKeepNewerData(t *testing.T) {
 	for id := range uint32(3) {
 		late = append(late, testDir(t)+"/disk")
 		clienttest.NoError(t, os.Mkdir(late[id], 0o700))
-		heir, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: late[id], Standby: true})
+		replacement, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: late[id], Standby: true})
 		ok(nil, err)
-		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining", Heir: heir.Id}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining", Heir: replacement.Id}))
 	}
 	drainFirstNodes(t, s)
 	write(2)
@@ -120,9 +120,9 @@ func testMissedNodesKeepNewerData(t *testing.T) {
 
 	for i, disk := range late { // The operator discards the newer data.
 		clienttest.NoError(t, errors.Join(os.RemoveAll(disk), os.Mkdir(disk, 0o700)))
-		heir, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: disk, Standby: true})
+		replacement, err := s.control.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: disk, Standby: true})
 		ok(nil, err)
-		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(4 + i), State: "draining", Heir: heir.Id, Remove: true}))
+		ok(s.control.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(4 + i), State: "draining", Heir: replacement.Id, Remove: true}))
 	}
 	eventually(t, "the nodes are replaced", func() bool {
 		return s.cat.State().Nodes[6].State == catalog.NodeRemoved && s.monitor.Health().Grade == controller.Healthy

@@ -99,7 +99,7 @@ func (r *damageRig) write(name string, block int, value byte) {
 
 func (r *damageRig) version(name, label string) {
 	succeeds(r.t)(r.control.Versions.CreateVersion(r.t.Context(), &atollv1.CreateVersionRequest{Media: []string{name}, Name: label}))
-	noError(r.t, r.Media().Settled(r.t.Context(), clienttest.MediumID(r.t, r.Server, name)))
+	noError(r.t, r.Media().AwaitVersions(r.t.Context(), clienttest.MediumID(r.t, r.Server, name)))
 }
 
 func (r *damageRig) restore(name string, save bool) (*atollv1.RestoreVersionResponse, error) {

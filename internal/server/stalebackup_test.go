@@ -233,14 +233,14 @@ func removeFiles(t *testing.T, paths []string) {
 	}
 }
 
-// Only the logs on the old nodes tell of the new ones.
+// Only the logs on the old nodes mention the new ones.
 func TestNodesNewerThanBackup(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
 	virtualtest.Run(t, func(t *testing.T) { testNodesNewerThanBackup(t, true) })
 }
 
-// Only the old disks' rosters tell of the new nodes.
+// Only the old disks' rosters mention the new nodes.
 func TestMediumWrittenOnlyToNewerNodes(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -283,7 +283,7 @@ func testNodesNewerThanBackup(t *testing.T, writesToOld bool) {
 	wantFilled(t, s, "old", 2)
 }
 
-// Nothing on the old nodes tells of the new ones, which come up after the reconciliation.
+// Nothing on the old nodes mentions the new ones, which come up after the reconciliation.
 func TestUnclaimedSegments(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()

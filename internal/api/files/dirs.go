@@ -9,7 +9,7 @@ import (
 )
 
 // A directory gets its mode after its contents, because the mode may forbid to add them. Until then,
-// and for good if the copy fails, it must not show them to anybody whom that mode keeps out.
+// and permanently if the copy fails, it must not show them to anybody whom that mode keeps out.
 
 // privateDir is the mode of a directory that a copy has created and not finished.
 const privateDir = 0o700

@@ -24,7 +24,7 @@
 //   - A3: no request of a connection takes effect after the next one was made. Options.Dial
 //     sees to that.
 //   - A4: the log is replayed only when every call on the previous connection has returned.
-//     So a flush that succeeded has removed its writes, and they never land over newer ones.
+//     So a flush that succeeded has removed its writes, and they never overwrite newer ones.
 //   - A5: the log is not replayed once a primary has said that another client may have written.
 //     It is flushed then, or the device fails if its writes may be lost already.
 //

@@ -58,7 +58,7 @@ func runModel(t *testing.T, seed uint64) int {
 	}
 	c.applied = func(off int, b byte) {
 		if !slices.Contains(m.allowed[off], b) {
-			t.Errorf("byte %d: %d lands over flushed data %v", off, b, m.allowed[off])
+			t.Errorf("byte %d: %d overwrites flushed data %v", off, b, m.allowed[off])
 		}
 	}
 	limit := int64(4+seed%4*20) * atoll.BlockSize
@@ -79,7 +79,7 @@ func runModel(t *testing.T, seed uint64) int {
 	writers.Wait()
 	stop()
 	faults.Wait()
-	c.wg.Wait() // Delayed requests have now landed, if they can.
+	c.wg.Wait() // Delayed requests have now been applied, if they can.
 	for w := range modelWriters {
 		if err := errors.Join(m.read(w*modelRegion), m.flush(w*modelRegion)); err != nil {
 			t.Error(err)

@@ -24,7 +24,7 @@ func ruleOf(st *catalog.State, remote string, rec catalog.Medium) catalog.Remote
 }
 
 // AssignRules enters each medium's present rule into the records of its copies, from which status,
-// health and metrics tell what is overdue.
+// health and metrics show what is overdue.
 func AssignRules(ctx context.Context, cat *catalog.Catalog) error {
 	_, err := assignRules(ctx, cat)
 	return err

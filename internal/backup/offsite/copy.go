@@ -24,9 +24,9 @@ import (
 // The next good copy there deletes the version.
 const PropMadeFor = medium.PropForRemote
 
-// settleLimit is how long one attempt to copy waits for a version's checkpoint, which may need a node that is down. The
+// checkpointWait is how long one attempt to copy waits for a version's checkpoint, which may need a node that is down. The
 // attempt must fail, because the rule's next run waits for it.
-const settleLimit = 30 * time.Second
+const checkpointWait = 30 * time.Second
 
 // copy sends a version to the store, records it as good, and applies retention.
 func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
@@ -211,9 +211,9 @@ type source struct {
 }
 
 func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, version uint64) (*source, error) {
-	settling, cancel := context.WithTimeout(ctx, settleLimit)
+	waiting, cancel := context.WithTimeout(ctx, checkpointWait)
 	defer cancel()
-	if err := media.Settled(settling, rec.ID); err != nil {
+	if err := media.AwaitVersions(waiting, rec.ID); err != nil {
 		return nil, err
 	}
 	pages, err := ingest.ReadPages(ctx, media, rec.ID, medium.VersionSpec{Number: version}, 0)

@@ -17,7 +17,7 @@ type verdicts map[string]verdict
 
 type verdict struct {
 	damaged, archived bool
-	settled           bool // All data of the copy were read, and any damage was noted in the store.
+	conclusive        bool // All data of the copy were read, and any damage was noted in the store.
 }
 
 // Reconcile brings the records of the media in st into agreement with the store. It returns the
@@ -78,7 +78,7 @@ func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catal
 	lost = state.Last.ID != ""
 	damage.Unnoted = slices.ContainsFunc(copies, func(c Copy) bool {
 		newlyDamaged := found[c.ID].damaged && !c.Damaged
-		return newlyDamaged || state.Damage.Unnoted && !found[c.ID].settled
+		return newlyDamaged || state.Damage.Unnoted && !found[c.ID].conclusive
 	})
 	for _, c := range copies {
 		verdict, checked := found[c.ID]
@@ -148,7 +148,7 @@ func verdictsOf(result remote.VerifyResult, readData bool) verdicts {
 	found := verdicts{}
 	for _, c := range result.Copies {
 		if c.Damaged || c.Archived || readData {
-			found[c.ID] = verdict{damaged: c.Damaged, archived: c.Archived, settled: readData && (!c.Damaged || !result.Unnoted)}
+			found[c.ID] = verdict{damaged: c.Damaged, archived: c.Archived, conclusive: readData && (!c.Damaged || !result.Unnoted)}
 		}
 	}
 	return found

@@ -16,7 +16,7 @@
 //   - Retention deletes only copies that a schedule made, and never the newest of them, or one
 //     that is being restored.
 //   - A named, protected or released version has a copy for as long as a copy that retention keeps lists it.
-//   - A rule's copy counts as locked only after all that it needs is. No lock is set while the clocks are in doubt.
+//   - A rule's copy counts as locked only after all that it needs is. No lock is set while the clocks are unverified.
 //   - Retention keeps the newest complete group whole, and a restore takes its media from one group.
 //   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole, or until its holes are recorded.

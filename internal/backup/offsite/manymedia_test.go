@@ -35,13 +35,13 @@ func withSmallSite(t *testing.T, volumes int, body func(t *testing.T, s *site, n
 	})
 }
 
-// mostOpen returns how many media were open at most while fn ran.
-func (s *site) mostOpen(fn func()) (most int) {
+// peakOpen returns how many media were open at most while fn ran.
+func (s *site) peakOpen(fn func()) (peak int) {
 	done := make(chan struct{})
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		for range retry.Every(s.t.Context(), 5*time.Millisecond) {
-			most = max(most, len(s.Media().Handles()))
+			peak = max(peak, len(s.Media().Handles()))
 			select {
 			case <-done:
 				return
@@ -52,7 +52,7 @@ func (s *site) mostOpen(fn func()) (most int) {
 	fn()
 	close(done)
 	watcher.Wait()
-	return most
+	return peak
 }
 
 // awaitRun waits until the rule "all" has copied a version of each medium that is newer than a time.
@@ -91,23 +91,23 @@ func TestRuleOverManyMedia(t *testing.T) {
 		first := s.sum(names[1])
 		clienttest.CloseUnused(t, s, s.record(names[1]).ID)
 		begun := time.Now()
-		most := s.mostOpen(func() {
+		peak := s.peakOpen(func() {
 			s.ok(s.api.Remotes.SetRemoteRule(t.Context(), &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "daily=2"}))
 			s.awaitRun(begun)
 		})
 		head, err := s.cat.Head(t.Context(), s.record(names[2]).ID)
-		if most > 6 || head.Epoch != 1 {
-			t.Errorf("the first run had %d media open, and opened one %d times: %v", most, head.Epoch, err)
+		if peak > 6 || head.Epoch != 1 {
+			t.Errorf("the first run had %d media open, and opened one %d times: %v", peak, head.Epoch, err)
 		}
 
 		between := time.Now()
 		s.write(names[1], 0, 4096)
-		most = s.mostOpen(func() {
+		peak = s.peakOpen(func() {
 			s.ok(s.api.Remotes.UpdateRemoteRule(t.Context(), &atollv1.UpdateRemoteRuleRequest{Name: "all", Run: true}))
 			s.awaitRun(between)
 		})
-		if split := s.splitEvents(); most > s.Media().MaxTransient()+6 || len(split) > 0 {
-			t.Errorf("the second run had %d media open; events: %q", most, split)
+		if split := s.splitEvents(); peak > s.Media().MaxTransient()+6 || len(split) > 0 {
+			t.Errorf("the second run had %d media open; events: %q", peak, split)
 		}
 
 		fresh := newSite(t, s.store, "--memory=320M")

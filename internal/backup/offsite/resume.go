@@ -82,8 +82,8 @@ func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.Remot
 	for id, failed := range cat.State().RemoteJobs.All() {
 		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
 		holesOverOtherData := failed.Shared && want.AllowHoles
-		endedForGood := !failed.Active() && !resumable(*failed)
-		if !same || holesOverOtherData || endedForGood {
+		abandoned := !failed.Active() && !resumable(*failed)
+		if !same || holesOverOtherData || abandoned {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)

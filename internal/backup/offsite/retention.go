@@ -370,7 +370,7 @@ func wasDue(rules []settings.Rule, c, previous Copy) bool {
 }
 
 // keptBy returns the last copy of each period, for as many periods with a copy as a rule says, so
-// an outage deletes nothing. If a clock returns to a period, the last copy of each visit is kept
+// an outage deletes nothing. If a clock returns to a period, the last copy of each return is kept
 // and the period counts once, so that a misdated copy replaces none. The oldest copy stays while
 // the rule has periods to spare.
 func keptBy(r settings.Rule, copies []Copy) (kept []Copy) {

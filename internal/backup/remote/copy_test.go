@@ -127,8 +127,8 @@ func TestSparseCompressibleAndEmpty(t *testing.T) {
 			v.seeds[page] = zeroSeed
 		}
 	})
-	for v, most := range map[*version]int64{empty: 0, huge: packPages * 200, zeros: 0} {
-		if result := copyOf(t, r, v); result.Sent > most || result.Size != v.Size() {
+	for v, limit := range map[*version]int64{empty: 0, huge: packPages * 200, zeros: 0} {
+		if result := copyOf(t, r, v); result.Sent > limit || result.Size != v.Size() {
 			t.Errorf("%s: %+v", v.name, result)
 		}
 	}

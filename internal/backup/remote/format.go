@@ -5,7 +5,7 @@ package remote
 // random number for one attempt at a copy, and SEQUENCE is one more than that of any reference of
 // the medium. A copy's ID is MEDIUM-SEQUENCE-SESSION.
 //
-//	atoll-remote                          marks the store, and tells which key it has
+//	atoll-remote                          marks the store, and says which key it has
 //	refs/MEDIUM/SEQUENCE-SESSION.begun    a copy is under way; deleting this makes it fail
 //	refs/MEDIUM/SEQUENCE-SESSION.commit   it is about to complete
 //	refs/MEDIUM/SEQUENCE-SESSION.copy     a complete copy

@@ -1,6 +1,6 @@
 package remote
 
-// Sample selects a share of a store's packs. Each pack belongs to one of 100 groups for good, so
+// Sample selects a share of a store's packs. Each pack always belongs to the same one of 100 groups, so
 // consecutive samples cover all packs before they repeat any.
 type Sample struct {
 	// From is the first group, and Percent the number of groups. Group 0 follows group 99.

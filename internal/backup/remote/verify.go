@@ -70,7 +70,7 @@ func (v *verifier) selected(ctx context.Context) ([]storedCopy, error) {
 }
 
 // noteCopies notes every copy of a medium that needs a lost or noted pack, so that retention does
-// not count it. The note on the pack alone does not tell which those are.
+// not count it. The note on the pack alone does not show which those are.
 func (r *Remote) noteCopies(ctx context.Context, m mediumDir) error {
 	copies, err := r.loadCopies(ctx, m.under(refsPrefix))
 	if err != nil {

@@ -8,7 +8,7 @@
 //     and an equal part in any case. Its writers wait for it to drain its own buffers.
 //   - Caches have no memory of their own. Pool.Run gives them what everything else leaves,
 //     and takes it back when that grows.
-//   - The remainder is for work that is refused at once if it does not fit. It may displace the caches, and nothing else.
+//   - The remainder is for work that is refused immediately if it does not fit. It may displace the caches, and nothing else.
 //     Whatever such work fails to count is measured, and so lowers its limit.
 //
 // Memory that no share counts (the catalog, open media, idle connections, background work) is measured. It

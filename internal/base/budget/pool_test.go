@@ -34,8 +34,8 @@ type greedy struct{ size int64 }
 func (g *greedy) Used() int64    { return g.size }
 func (g *greedy) Resize(n int64) { g.size = n }
 
-// settle rebalances the pool as after several garbage collections, each of which finds the shares plus other bytes.
-func settle(p *Pool, other int64) {
+// converge rebalances the pool as after several garbage collections, each of which finds the shares plus other bytes.
+func converge(p *Pool, other int64) {
 	for range 8 {
 		u := usage{live: other, cycle: p.nextCycle}
 		for _, s := range p.shares {
@@ -58,7 +58,7 @@ func TestCachesShrink(t *testing.T) {
 			}
 		}
 	}
-	settle(p, 72*mib)
+	converge(p, 72*mib)
 	check("at first", p.usable-72*mib)
 
 	c := p.Share(NBD).Claim()
@@ -68,9 +68,9 @@ func TestCachesShrink(t *testing.T) {
 	p.balance(usage{}) // No garbage collection has run yet.
 	check("with a request", p.usable-272*mib)
 	c.Release()
-	settle(p, 72*mib)
+	converge(p, 72*mib)
 	check("after it", p.usable-72*mib)
-	settle(p, 400*mib)
+	converge(p, 400*mib)
 	check("with more that no share counts", p.usable-400*mib)
 }
 
@@ -79,16 +79,16 @@ func TestRequestLimitsShrinkLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(1 << 30)
 		s := p.Share(Redis)
-		if settle(p, p.usable*3/4); s.Limit() != s.Ceiling() {
+		if converge(p, p.usable*3/4); s.Limit() != s.Ceiling() {
 			t.Errorf("limit %d of %d while a quarter is free", s.Limit(), s.Ceiling())
 		}
-		if settle(p, p.usable); s.Limit() != s.Ceiling()/4 {
+		if converge(p, p.usable); s.Limit() != s.Ceiling()/4 {
 			t.Errorf("limit %d of %d while nothing is free", s.Limit(), s.Ceiling())
 		}
 		hold(t, s, s.Ceiling()/2)
 		_, done := await(t.Context(), s, s.Ceiling()/2)
 		waited := s.Waiting()
-		settle(p, 0)
+		converge(p, 0)
 		if synctest.Wait(); waited != 1 || len(done) != 1 {
 			t.Errorf("%d waited, %d went on", waited, len(done))
 		}
@@ -102,18 +102,18 @@ func TestCommandsGetTheRemainder(t *testing.T) {
 	p.Share(Blocks).SetCache(&blocks)
 	s := p.Share(Commands)
 	c := s.Claim()
-	if settle(p, p.usable/4); !c.TryWithin(s.Ceiling()) {
+	if converge(p, p.usable/4); !c.TryWithin(s.Ceiling()) {
 		t.Fatalf("beside full caches, commands have %d of %d bytes", s.Limit(), s.Ceiling())
 	}
-	if settle(p, p.usable/4); blocks.size > p.usable/4+mib {
+	if converge(p, p.usable/4); blocks.size > p.usable/4+mib {
 		t.Errorf("the cache keeps %d MiB", blocks.size/mib)
 	}
 	c.Set(p.usable / 4)
-	if settle(p, p.usable*3/4); c.TryWithin(c.Held() + mib) {
+	if converge(p, p.usable*3/4); c.TryWithin(c.Held() + mib) {
 		t.Error("a command grows although all memory is in use")
 	}
 	c.Release()
-	if settle(p, p.usable); !c.TryWithin(s.Ceiling() / 4) {
+	if converge(p, p.usable); !c.TryWithin(s.Ceiling() / 4) {
 		t.Error("no command runs while memory is short")
 	}
 }
@@ -121,7 +121,7 @@ func TestCommandsGetTheRemainder(t *testing.T) {
 func TestShort(t *testing.T) {
 	p := New(1 << 30)
 	for other, want := range map[int64]bool{500 * mib: false, 510 * mib: true} {
-		settle(p, other)
+		converge(p, other)
 		if p.Short() != want || p.MaxMedia() != 504 {
 			t.Errorf("with %d MiB outside the shares: short is %t, and %d media may be open", other/mib, p.Short(), p.MaxMedia())
 		}
@@ -161,14 +161,14 @@ func TestAdmit(t *testing.T) {
 			if err := p.Admit(); err != nil {
 				t.Errorf("after %d measurements: %v", i, err)
 			}
-			settle(p, MinMemory)
-			settle(small, MinMemory)
+			converge(p, MinMemory)
+			converge(small, MinMemory)
 			time.Sleep(exhaustedAfter)
 		}
 		if err := p.Admit(); !errors.Is(err, atoll.ErrUnavailable) || small.Admit() != nil {
 			t.Errorf("with all memory in use: %v; below the minimum: %v", err, small.Admit())
 		}
-		if settle(p, MinMemory/4); p.Admit() != nil {
+		if converge(p, MinMemory/4); p.Admit() != nil {
 			t.Errorf("after memory was freed: %v", p.Admit())
 		}
 	})

@@ -11,7 +11,7 @@ import (
 type Window struct {
 	share *Share
 	floor int64
-	turn  chan struct{} // The first of the waiting requests has an element here.
+	head  chan struct{} // The first of the waiting requests has an element here.
 	freed chan struct{} // Release wakes that request.
 
 	mu      sync.Mutex // mu guards the fields below.
@@ -25,7 +25,7 @@ func (s *Share) NewWindow(floor int64) *Window {
 	if s == nil {
 		return nil
 	}
-	return &Window{share: s, floor: floor, turn: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
+	return &Window{share: s, floor: floor, head: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
 }
 
 // Try counts n bytes if that needs no waiting.
@@ -53,8 +53,8 @@ func (w *Window) Take(ctx context.Context, n int64) (fit bool) {
 
 func (w *Window) await(ctx context.Context, n int64) bool {
 	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
+	case w.head <- struct{}{}:
+		defer func() { <-w.head }()
 	case <-ctx.Done():
 		return false
 	}

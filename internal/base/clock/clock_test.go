@@ -66,20 +66,20 @@ func TestAgeSurvivesWrongClocks(t *testing.T) {
 		before func(*machine)
 		after  []func(*machine) // These come five hours apart.
 	}{
-		"right":                       {nothing, nil},
-		"jumps ahead and stays":       {nothing, []func(*machine){set(100 * day)}},
-		"jumps ahead and returns":     {nothing, []func(*machine){set(100 * day), set(0)}},
-		"jumps back and returns":      {nothing, []func(*machine){set(-3 * year), set(0)}},
-		"boots ahead and stays":       {nothing, []func(*machine){boot(100 * day)}},
-		"boots far back, and is set":  {nothing, []func(*machine){boot(-29 * year), set(0)}},
-		"dated back":                  {set(-3 * year), []func(*machine){set(0)}},
-		"dated back, boots right":     {set(-3 * year), []func(*machine){boot(0)}},
-		"dated back, then wrong anew": {set(-3 * year), []func(*machine){set(0), set(-year), set(0), set(-9 * year), set(0)}},
-		"outvoted":                    {peers(0, 0), []func(*machine){set(100 * day), nothing, set(0)}},
-		"one of two is ahead":         {peers(0), []func(*machine){set(100 * day), nothing, set(0)}},
-		"a peer is ahead":             {peers(0, 100*day), nil},
-		"a peer is behind":            {nothing, []func(*machine){peers(0, -3*year), peers(0, 0)}},
-		"one of two dates back":       {func(m *machine) { m.setPeers(0); m.skew = -3 * year }, []func(*machine){set(0)}},
+		"right":                        {nothing, nil},
+		"jumps ahead and stays":        {nothing, []func(*machine){set(100 * day)}},
+		"jumps ahead and returns":      {nothing, []func(*machine){set(100 * day), set(0)}},
+		"jumps back and returns":       {nothing, []func(*machine){set(-3 * year), set(0)}},
+		"boots ahead and stays":        {nothing, []func(*machine){boot(100 * day)}},
+		"boots far back, and is set":   {nothing, []func(*machine){boot(-29 * year), set(0)}},
+		"dated back":                   {set(-3 * year), []func(*machine){set(0)}},
+		"dated back, boots right":      {set(-3 * year), []func(*machine){boot(0)}},
+		"dated back, then wrong again": {set(-3 * year), []func(*machine){set(0), set(-year), set(0), set(-9 * year), set(0)}},
+		"outvoted":                     {peers(0, 0), []func(*machine){set(100 * day), nothing, set(0)}},
+		"one of two is ahead":          {peers(0), []func(*machine){set(100 * day), nothing, set(0)}},
+		"a peer is ahead":              {peers(0, 100*day), nil},
+		"a peer is behind":             {nothing, []func(*machine){peers(0, -3*year), peers(0, 0)}},
+		"one of two dates back":        {func(m *machine) { m.setPeers(0); m.skew = -3 * year }, []func(*machine){set(0)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, func(t *testing.T, m *machine) {

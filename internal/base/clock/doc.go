@@ -1,4 +1,4 @@
-// Package clock tells a server the time, and decides what may be deleted because of it.
+// Package clock gives a server the time, and decides what may be deleted because of it.
 //
 // A wall clock can be wrong by years, from the start or after a jump. A Clock compares it with the other servers'
 // clocks, with the monotonic clock, and with the time that the cluster recorded last. There is one rule for deletion:

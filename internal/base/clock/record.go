@@ -39,7 +39,7 @@ type seenRecord struct {
 	at time.Duration
 }
 
-// SetRecord tells the clock of the cluster's record. It ignores the zero record, and one that it has already.
+// SetRecord gives the clock the cluster's record. It ignores the zero record, and one that it has already.
 // One goroutine at a time may call it.
 func (c *Clock) SetRecord(r Record) {
 	if old := c.record.Load(); !r.Time.IsZero() && (old == nil || !old.Time.Equal(r.Time)) {

@@ -11,7 +11,7 @@ import (
 // maxUnsent is the limit of LimitUnsent.
 const maxUnsent = 256 << 10
 
-// LimitUnsent has writes wait while the TCP connection below c holds 256 KiB that its peer has no room for. By
+// LimitUnsent has writes wait while the TCP connection below c holds 256 KiB that its peer has no space for. By
 // default each such connection takes 4 MiB of the kernel's memory. Data under way are not limited, so neither is speed.
 func LimitUnsent(c net.Conn) {
 	for {

@@ -24,7 +24,7 @@ type output struct {
 }
 
 // Flush sends what is queued, without waiting. It leaves to the link's goroutine only what the
-// socket does not take at once, which saves a switch of threads.
+// socket does not take immediately, which saves a switch of threads.
 func (l *Link) Flush() {
 	l.mu.Lock()
 	o := &l.out

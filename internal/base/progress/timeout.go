@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// farDeadline is the deadline that work reports if it has no fixed one. Without any, lower layers would set short ones.
-const farDeadline = 365 * 24 * time.Hour
+// distantDeadline is the deadline that work reports if it has no fixed one. Without any, lower layers would set short ones.
+const distantDeadline = 365 * 24 * time.Hour
 
 var errStalled = errors.New("no progress")
 
@@ -22,7 +22,7 @@ func WithTimeout(parent context.Context, limit time.Duration) (context.Context, 
 	c := &timeoutContext{Context: parent, life: life, limit: limit}
 	var fixed bool
 	if c.deadline, fixed = parent.Deadline(); !fixed {
-		c.deadline = time.Now().Add(farDeadline)
+		c.deadline = time.Now().Add(distantDeadline)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// statusForRoot is an etcd of a release that tells only root its status.
+// statusForRoot is an etcd of a release that shows its status only to root.
 type statusForRoot struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedMaintenanceServer

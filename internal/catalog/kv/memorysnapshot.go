@@ -7,7 +7,7 @@ import (
 )
 
 // clone returns a store as a snapshot of this one's disk would start: with the same keys and revisions, no history, and leases
-// that begin anew.
+// that start over.
 func (m *Memory) clone() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()

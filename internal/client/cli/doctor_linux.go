@@ -23,7 +23,7 @@ func hostFindings() []*atollv1.Finding {
 	return []*atollv1.Finding{filesFinding(), clockFinding(), mountFinding(host.FUSEDevice), attachFinding()}
 }
 
-// mountFinding tells whether this user can mount file systems.
+// mountFinding reports whether this user can mount file systems.
 func mountFinding(device string) *atollv1.Finding {
 	cause, fix := host.DiagnoseFUSE(device)
 	if cause != "" {

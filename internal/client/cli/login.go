@@ -184,7 +184,7 @@ func (a *App) pastedCode(ctx context.Context, flow api.SignInFlow) (string, erro
 	fmt.Fprintf(a.Err, "Open this URL in a browser on any machine, and sign in:\n\n  %s\n\nThen paste the code here: ", client.Printable(flow.URL))
 	lines := make(chan string, 1)
 	go func() { // A read of the terminal cannot be interrupted, so this may outlast the command.
-		line, _ := bufio.NewReader(io.LimitReader(a.In, maxCodeBytes)).ReadString('\n') // An empty line tells of an error.
+		line, _ := bufio.NewReader(io.LimitReader(a.In, maxCodeBytes)).ReadString('\n') // An empty line stands for an error.
 		lines <- strings.TrimSpace(line)
 	}()
 	select {

@@ -69,7 +69,7 @@ func (g *guesses) try(ctx context.Context, who guesser, guess digest, check func
 		return false, check()
 	}
 	if wait := time.Until(t.start); wait > 0 && retry.Sleep(ctx, wait) != nil {
-		// If the turn were free at once, a client could probe the queue at any rate.
+		// If the turn were free immediately, a client could probe the queue at any rate.
 		time.AfterFunc(time.Until(t.start), func() { g.leave(t, false) })
 		return false, tooManyGuesses(who)
 	}

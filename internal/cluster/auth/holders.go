@@ -40,7 +40,7 @@ type group struct {
 }
 
 // holders reviews all rights that are held at a server (AU1 to AU4). Up to sweep groups, each review reads the records
-// of all. Beyond that a watch tells which have changed, and the others take turns.
+// of all. Beyond that a watch reports which have changed, and the others take turns.
 type holders struct {
 	records records
 	sweep   int
@@ -137,7 +137,7 @@ func (all *holders) watch(ctx context.Context) {
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		all.changed = map[catalog.Basis]bool{}
-		for place := all.queue.Front(); place != nil; place = place.Next() { // The watch does not tell what preceded it.
+		for place := all.queue.Front(); place != nil; place = place.Next() { // The watch does not report what preceded it.
 			place.Value.(*group).stale = true
 		}
 	}, func(part catalog.Basis) {
@@ -150,14 +150,14 @@ func (all *holders) watch(ctx context.Context) {
 	all.changed = nil
 }
 
-// visit is a group with the holders that it had before a review read its records (AU2).
-type visit struct {
+// dueGroup is a group with the holders that it had before a review read its records (AU2).
+type dueGroup struct {
 	*group
 	members []*list.Element
 }
 
 // due returns the groups that the present review must check.
-func (all *holders) due() (visits []visit) {
+func (all *holders) due() (due []dueGroup) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	now := time.Now()
@@ -169,31 +169,31 @@ func (all *holders) due() (visits []visit) {
 		if i >= all.sweep && all.changed != nil && !g.stale && !expired && !slices.ContainsFunc(parts[:], reported) {
 			continue
 		}
-		v := visit{g, make([]*list.Element, 0, g.holders.Len())}
+		v := dueGroup{g, make([]*list.Element, 0, g.holders.Len())}
 		for member := g.holders.Front(); member != nil; member = member.Next() {
 			v.members = append(v.members, member)
 		}
-		g.stale, visits = false, append(visits, v)
+		g.stale, due = false, append(due, v)
 	}
-	for _, v := range visits {
+	for _, v := range due {
 		all.queue.MoveToBack(all.groups[v.basis])
 	}
 	clear(all.changed)
-	return visits
+	return due
 }
 
 // review unregisters the holders whose rights are lost, and returns the functions that end them.
 func (all *holders) review(ctx context.Context) (ends []func()) {
-	visits := all.due()
-	if len(visits) == 0 {
+	due := all.due()
+	if len(due) == 0 {
 		return nil
 	}
-	bases := make([]catalog.Basis, len(visits))
-	for i, v := range visits {
+	bases := make([]catalog.Basis, len(due))
+	for i, v := range due {
 		bases[i] = v.basis
 	}
 	facts, _ := all.records.ReadFacts(ctx, bases) // The health monitor reports a catalog that fails.
-	for _, v := range visits {
+	for _, v := range due {
 		f, known := facts[v.basis]
 		all.mu.Lock()
 		v.stale = v.stale || !known

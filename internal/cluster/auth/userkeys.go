@@ -15,7 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// Tokens tells of the servers' root tokens, by their api.Grant.Stamp. Its methods do not wait.
+// Tokens describes the servers' root tokens, by their api.Grant.Stamp. Its methods do not wait.
 type Tokens interface {
 	// TokenStamps lists all that are known, including some that have ended.
 	TokenStamps() []string

@@ -508,7 +508,7 @@ func (d *Set) pace(k *Disk, now time.Time) (latency time.Duration, load float64)
 }
 
 // reportBroken records in the catalog that a node's disk hangs, or that it answers with an error. The former
-// counts as down. The latter counts as read-only, so that its repair starts at once. A node that still
+// counts as down. The latter counts as read-only, so that its repair starts immediately. A node that still
 // completes appends is only saturated: avoiding or replacing it would add to the load.
 func (d *Set) reportBroken(ctx context.Context, k *Disk, cause error, appends bool) error {
 	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)

@@ -256,7 +256,7 @@ func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
 		}
 		if m.node != 0 && !known && slices.Contains(d.opts.Configured, path) { // The metadata is older than the node.
 			p.Text = fmt.Sprintf("disk %s on %s is missing or empty; it held node %d, which the cluster's metadata lacks", path, host, m.node)
-			p.Fix += "; if it is gone for good, remove it from the server's settings"
+			p.Fix += "; if it is permanently gone, remove it from the server's settings"
 		}
 		if m.err != nil {
 			p.Text = fmt.Sprintf("disk %s on %s cannot be opened: %v", path, host, m.err)

@@ -160,7 +160,7 @@ func TestDropHungDisk(t *testing.T) {
 	})
 }
 
-// Probes share one time limit, and each that exceeds it tells of its end.
+// Probes share one time limit, and each that exceeds it reports its end.
 func TestUnanswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, takes := time.Now(), map[string]time.Duration{"slow": probeTimeout - time.Second, "a": time.Minute, "b": time.Hour}

@@ -81,7 +81,7 @@ func Start(o Options) *Recorder {
 	r := &Recorder{cluster: o.Cluster, path: o.Path, step: cmp.Or(o.Step, Step), log: o.Log, counters: map[run]counters{}}
 	samples, err := load(r.path)
 	if err != nil {
-		r.log.Warn("history not loaded; the charts begin anew", "file", r.path, "err", err)
+		r.log.Warn("history not loaded; the charts start over", "file", r.path, "err", err)
 	}
 	r.mu.samples = samples.trim(time.Now())
 	r.sample(time.Now(), r.floor(time.Now()))

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socketInfo is what the kernel tells of one end of a TCP connection.
+// socketInfo is what the kernel reports about one end of a TCP connection.
 type socketInfo struct {
 	state      uint8
 	uid, inode uint32

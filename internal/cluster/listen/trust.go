@@ -50,8 +50,8 @@ func (a account) peerOf(c net.Conn) api.Peer {
 	return p
 }
 
-// checkTrust returns nil for root, the server's user and the members of its group. The kernel does not tell the groups
-// of a socket, so those are the account's, which are read anew each time: a change needs no restart.
+// checkTrust returns nil for root, the server's user and the members of its group. The kernel does not report the groups
+// of a socket, so those are the account's, which are read again each time: a change needs no restart.
 func (a account) checkTrust(uid uint32) error {
 	if uid == 0 || uid == a.uid {
 		return nil

@@ -68,7 +68,7 @@ func (s *Membership) admit(ctx context.Context, ca *pki.CA, r *atollv1.JoinReque
 		// The token has admitted no server, so it is made valid again.
 		back := context.WithoutCancel(ctx) // Each call has a deadline of its own.
 		if resp.GetInitialCluster() != "" {
-			err = errors.Join(err, s.office.removeMember(back, strings.TrimPrefix(r.PeerUrl, "https://")))
+			err = errors.Join(err, s.etcdAccess.removeMember(back, strings.TrimPrefix(r.PeerUrl, "https://")))
 		}
 		return nil, errors.Join(err, s.cat.AddToken(back, rec))
 	}
@@ -97,7 +97,7 @@ func (s *Membership) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinRe
 	if r.PeerUrl == "" {
 		return resp, nil
 	}
-	etcd := s.office.member()
+	etcd := s.etcdAccess.member()
 	if etcd == nil {
 		return nil, fmt.Errorf("the catalog is an external etcd; join without the controller role, or name the same etcd: %w", atoll.ErrUnsupported)
 	}

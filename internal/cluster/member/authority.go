@@ -294,7 +294,7 @@ func (s *Membership) ShareAuthority(ctx context.Context, r *atollv1.ShareAuthori
 	who := api.CallerOf(ctx)
 	is := slices.Contains(who.Roles, ControllerRole)
 	if len(s.cfg.Etcd) == 0 {
-		members, err := s.office.listMembers(ctx)
+		members, err := s.etcdAccess.listMembers(ctx)
 		if err != nil {
 			return nil, err
 		}

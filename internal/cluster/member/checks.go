@@ -22,7 +22,7 @@ const (
 
 // ControllerProblems returns what this server has found wrong with the controllers.
 func (s *Membership) ControllerProblems() []catalog.Problem {
-	if problems := s.office.problems.Load(); problems != nil {
+	if problems := s.etcdAccess.problems.Load(); problems != nil {
 		return *problems
 	}
 	return nil
@@ -30,14 +30,14 @@ func (s *Membership) ControllerProblems() []catalog.Problem {
 
 // watchController runs the checks of the etcd member and its peers until stop is called.
 func (s *Membership) watchController() (stop func()) {
-	s.office.problems.Store(new(s.newerCatalogs()))
+	s.etcdAccess.problems.Store(new(s.newerCatalogs()))
 	var suspects []catalog.Problem
 	stopPorts := periodic.Tick(controllerCheckEvery, func(ctx context.Context) {
 		// A controller that stops or restarts its member fails one check, but not two in a row.
 		earlier := suspects
 		suspects = s.blockedPorts(ctx)
 		confirmed := slices.DeleteFunc(slices.Clone(suspects), func(p catalog.Problem) bool { return !slices.Contains(earlier, p) })
-		s.office.problems.Store(new(append(confirmed, s.newerCatalogs()...)))
+		s.etcdAccess.problems.Store(new(append(confirmed, s.newerCatalogs()...)))
 	})
 	stopHistory := periodic.Tick(historyEvery, newHistoryCheck(s).step)
 	return func() {
@@ -49,7 +49,7 @@ func (s *Membership) watchController() (stop func()) {
 // blockedPorts finds the other controllers that answer at their port for servers, but not at etcd's. Raft
 // goes on over the connections that such a member makes itself, so only the next change of members would fail.
 func (s *Membership) blockedPorts(ctx context.Context) []catalog.Problem {
-	if s.office.member() == nil {
+	if s.etcdAccess.member() == nil {
 		return nil
 	}
 	var others []catalog.Process

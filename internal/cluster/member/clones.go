@@ -131,7 +131,7 @@ func (s *Membership) refuseCloneInQuorum(ctx context.Context, q *quorumMember) e
 // refuseCloneInCatalog fails if this server runs elsewhere. It must be called before this server listens. When it
 // succeeds, the session that the data directory names may be ended.
 func (s *Membership) refuseCloneInCatalog(ctx context.Context, cat *catalog.Catalog) error {
-	if s.office.member() != nil && !kv.HadPeers(s.home.Path(EtcdDir)) {
+	if s.etcdAccess.member() != nil && !kv.HadPeers(s.home.Path(EtcdDir)) {
 		return nil // Nobody can have a session in this etcd yet.
 	}
 	for _, p := range s.twins(cat.State()) {

@@ -28,14 +28,14 @@ func (s *Membership) OpenCatalog(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	cat, err := s.loadCatalog(ctx, kv)
-	if Unreached(err) && len(s.office.tunnels()) > 0 {
+	if Unreached(err) && len(s.etcdAccess.tunnels()) > 0 {
 		return fmt.Errorf("wait for a majority of the controllers %v: %w; %s", s.home.otherKnown(s.cfg), err, newAddressesHint)
 	}
 	if err != nil {
 		return err
 	}
 	s.cat = cat
-	s.office.monitor.catalog.Store(cat)
+	s.etcdAccess.monitor.catalog.Store(cat)
 	if s.home.rec.Served && cat.State().Cluster.ID.IsZero() {
 		return api.WithHint(fmt.Errorf("the catalog is empty; it held the records of all volumes and nodes of cluster %v: %w", s.home.rec.Cluster, atoll.ErrNotExist),
 			`"atoll cluster restore" or "atoll cluster recover" refills it from a backup; first check that the server is configured with the right etcd`)
@@ -50,7 +50,7 @@ func (s *Membership) OpenCatalog(ctx context.Context) (err error) {
 	if s.cluster.ID != s.home.rec.Cluster {
 		return fmt.Errorf("the catalog is of cluster %v, the data directory %s of cluster %v: %w", s.cluster.ID, s.cfg.Data, s.home.rec.Cluster, atoll.ErrIdentity)
 	}
-	if cat.State().Generation < s.home.generation() && len(s.office.tunnels()) > 0 {
+	if cat.State().Generation < s.home.generation() && len(s.etcdAccess.tunnels()) > 0 {
 		return fmt.Errorf(`a controller among %v has the catalog from before a recovery; stop it, or remove "generation" from %s to use it: %w`,
 			s.home.otherKnown(s.cfg), s.home.Path(RecordFile), atoll.ErrFenced)
 	}
@@ -71,7 +71,7 @@ func (s *Membership) OpenCatalog(ctx context.Context) (err error) {
 func (s *Membership) loadCatalog(ctx context.Context, kv kv.KV) (*catalog.Catalog, error) {
 	for {
 		cat, err := catalog.OpenWith(ctx, kv, catalog.Options{Log: s.log, Metrics: s.opts.Metrics, Clock: s.cfg.Clock})
-		if err == nil || s.home.rec.Etcd == "" || s.office.member() == nil {
+		if err == nil || s.home.rec.Etcd == "" || s.etcdAccess.member() == nil {
 			return cat, err
 		}
 		s.log.Info("catalog not readable yet", "err", err)
@@ -84,17 +84,17 @@ func (s *Membership) loadCatalog(ctx context.Context, kv kv.KV) (*catalog.Catalo
 // Promote makes full members of those controllers that joined and have caught
 // up.
 func (s *Membership) Promote(ctx context.Context) {
-	var told, padded *kv.EtcdServer
+	var announced, padded *kv.EtcdServer
 	for range retry.Every(ctx, time.Second) {
-		etcd := s.office.member()
+		etcd := s.etcdAccess.member()
 		if etcd == nil {
 			continue
 		}
-		if told != etcd {
+		if announced != etcd {
 			if err := etcd.Announce(ctx); err != nil {
-				s.log.Debug("address of this controller not told", "err", err)
+				s.log.Debug("address of this controller not announced", "err", err)
 			} else {
-				told = etcd
+				announced = etcd
 			}
 		}
 		if padded != etcd && kv.HadPeers(s.home.Path(EtcdDir)) && padLog(ctx, etcd) == nil {

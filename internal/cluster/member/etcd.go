@@ -50,7 +50,7 @@ const maintenanceErrorLife = 2 * time.Minute
 // EtcdStatus returns the size, quota and alarms of the etcd member that this server
 // uses, or why they are unknown, as of the last poll.
 func (s *Membership) EtcdStatus(context.Context) (kv.EtcdStatus, error) {
-	m := &s.office.monitor
+	m := &s.etcdAccess.monitor
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.status, m.mu.err
@@ -59,7 +59,7 @@ func (s *Membership) EtcdStatus(context.Context) (kv.EtcdStatus, error) {
 // EtcdMaintenanceError returns why this server cannot compact or defragment etcd or
 // clear its alarm, with what to do about it; nil if it can.
 func (s *Membership) EtcdMaintenanceError() error {
-	m := &s.office.monitor
+	m := &s.etcdAccess.monitor
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.mu.failedAt) > maintenanceErrorLife {
@@ -71,19 +71,19 @@ func (s *Membership) EtcdMaintenanceError() error {
 // monitorEtcd polls and maintains etcd until the server stops. The first pass is over
 // when it returns, so that a server starts on an etcd that has run out of space.
 func (s *Membership) monitorEtcd(start context.Context) {
-	s.office.monitor.maintainer = catalog.NewMaintainer(s.log, s.office.monitor.up)
+	s.etcdAccess.monitor.maintainer = catalog.NewMaintainer(s.log, s.etcdAccess.monitor.up)
 	s.pollEtcd(start)
 	s.stopPolling = periodic.Tick(etcdPollEvery, s.pollEtcd)
 }
 
 func (s *Membership) pollEtcd(ctx context.Context) {
 	select {
-	case s.office.changing <- struct{}{}: // This keeps the embedded member from being closed meanwhile.
+	case s.etcdAccess.changing <- struct{}{}: // This keeps the embedded member from being closed meanwhile.
 		defer s.endChange()
 	default:
 		return
 	}
-	m, store := &s.office.monitor, s.office.usualStore()
+	m, store := &s.etcdAccess.monitor, s.etcdAccess.usualStore()
 	st, err := store.Status(ctx)
 	cleared, failure := false, error(nil)
 	m.setStatus(st, err)
@@ -146,7 +146,7 @@ func (s *Membership) GuardCatalog() (stop func() error) {
 }
 
 func (s *Membership) publishFullness(ctx context.Context) error {
-	m := &s.office.monitor
+	m := &s.etcdAccess.monitor
 	m.mu.Lock()
 	f, known, cleared := catalog.Fullness{All: m.mu.status.Full(), Owners: m.mu.owners}, m.mu.err == nil, m.mu.cleared
 	m.mu.cleared = false
@@ -190,7 +190,7 @@ func (c *census) run(ctx context.Context, s *Membership) {
 		}
 		c.inUse, c.over, c.last = st.InUse, len(owners) > 0, start
 	}
-	m := &s.office.monitor
+	m := &s.etcdAccess.monitor
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.owners = owners

@@ -39,8 +39,8 @@ func (s *Membership) FollowQuorum(idle func() bool) {
 		stop()
 		stopChecks()
 		stopWatching()
-		if q := s.office.fallback.Swap(nil); q != nil {
-			s.office.route.Use(s.office.way)
+		if q := s.etcdAccess.fallback.Swap(nil); q != nil {
+			s.etcdAccess.route.Use(s.etcdAccess.way)
 			q.close()
 		}
 		f.draining.Wait()
@@ -50,7 +50,7 @@ func (s *Membership) FollowQuorum(idle func() bool) {
 // Fallback returns the address of the controller that this server uses in place of its own
 // etcd member, and since when. The address is empty if there is none.
 func (s *Membership) Fallback() (addr string, since time.Time) {
-	if q := s.office.fallback.Load(); q != nil && s.office.member() != nil {
+	if q := s.etcdAccess.fallback.Load(); q != nil && s.etcdAccess.member() != nil {
 		return q.addr, q.found
 	}
 	return "", time.Time{}
@@ -65,7 +65,7 @@ type fallback struct {
 }
 
 func (f *fallback) step(ctx context.Context) {
-	s, o := f.s, f.s.office
+	s, o := f.s, f.s.etcdAccess
 	current, etcd := o.fallback.Load(), o.member()
 	// A server with a tunnel to every controller already fails over among them.
 	if current == nil && len(s.home.otherKnown(s.cfg)) <= len(o.tunnels()) {
@@ -114,7 +114,7 @@ func (f *fallback) renewsOnTime(ctx context.Context) bool {
 
 // use routes requests to q, or over the usual connection if q is nil.
 func (f *fallback) use(ctx context.Context, q *quorumMember) {
-	o := f.s.office
+	o := f.s.etcdAccess
 	if q == nil {
 		o.route.Redirect(o.way)
 		f.s.log.Info("the usual etcd member answers again")

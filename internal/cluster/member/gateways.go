@@ -90,10 +90,10 @@ func (s *Membership) catalogStore() kv.KV {
 	if s.cfg.Store != nil {
 		return s.cfg.Store
 	}
-	if s.office.route != nil {
-		return s.office.route
+	if s.etcdAccess.route != nil {
+		return s.etcdAccess.route
 	}
-	return s.office.store()
+	return s.etcdAccess.store()
 }
 
 // MissingGateways returns a problem for each gateway that has no session and has not stopped

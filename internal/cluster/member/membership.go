@@ -104,7 +104,7 @@ type Membership struct {
 	opts        Options
 	home        *Home
 	peerClients *Peers
-	office      *office
+	etcdAccess  *etcdAccess
 	session     func() *catalog.Session
 	leads       func() bool
 	note        func(context.Context, catalog.Event)
@@ -124,7 +124,7 @@ type Membership struct {
 // New returns a membership that has not reached etcd yet.
 func New(o Options) *Membership {
 	return &Membership{
-		cfg: o.Config, opts: o, home: o.DataDir, peerClients: o.Peers, office: newOffice(), session: o.Session, leads: o.Leads,
+		cfg: o.Config, opts: o, home: o.DataDir, peerClients: o.Peers, etcdAccess: newEtcdAccess(), session: o.Session, leads: o.Leads,
 		note: o.Note, fail: o.Fail, wg: o.Group, log: o.Log, stopPolling: func() {}, stopFallback: func() {},
 		tokens: tokenGrants{by: map[string]tokenGrant{}},
 	}
@@ -140,13 +140,13 @@ func (s *Membership) CloseCatalog() (err error) {
 	}
 	s.stopFallback()
 	s.stopPolling()
-	return errors.Join(err, s.office.close())
+	return errors.Join(err, s.etcdAccess.close())
 }
 
 // ListenForMembers opens the port for other servers. The caller closes it.
 func (s *Membership) ListenForMembers() (_ *listen.Members, err error) {
 	socket := ""
-	if s.office.member() != nil {
+	if s.etcdAccess.member() != nil {
 		socket = s.home.socket("etcd.sock")
 	}
 	addr := listen.PortAfter(s.cfg.Listen, 1)
@@ -162,7 +162,7 @@ func (s *Membership) ListenForMembers() (_ *listen.Members, err error) {
 
 // RoleChanged returns a channel that is closed when this server becomes a controller or
 // stops being one.
-func (s *Membership) RoleChanged() <-chan struct{} { return s.office.changed() }
+func (s *Membership) RoleChanged() <-chan struct{} { return s.etcdAccess.changed() }
 
 // KnownControllers lists where controllers were last seen.
 func (s *Membership) KnownControllers() []string { return s.home.known(&Config{}) }
@@ -174,7 +174,7 @@ func (s *Membership) Certificate() *pki.Member { return s.home.Identity.Member()
 func (s *Membership) SuppliedCertificate() *pki.Supplied { return s.home.Identity.Supplied() }
 
 // Etcd returns a client of etcd as this server reaches it now.
-func (s *Membership) Etcd() *kv.Etcd { return s.office.store() }
+func (s *Membership) Etcd() *kv.Etcd { return s.etcdAccess.store() }
 
 // ID returns the server's id in the cluster.
 func (h *Home) ID() string { return h.rec.Member }
@@ -195,7 +195,7 @@ func (h *Home) ChangeDisks(fn func([]string) []string) error {
 // until resume is called.
 func (s *Membership) PauseMaintenance(ctx context.Context) (resume func(), err error) {
 	select {
-	case s.office.changing <- struct{}{}:
+	case s.etcdAccess.changing <- struct{}{}:
 		return s.endChange, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("pause the maintenance of etcd: %w", atoll.ErrBusy)

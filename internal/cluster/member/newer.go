@@ -42,7 +42,7 @@ type historyCheck struct {
 }
 
 func newHistoryCheck(s *Membership) *historyCheck {
-	c := &historyCheck{s: s, etcd: s.office.member(), unverified: s.office.unverified}
+	c := &historyCheck{s: s, etcd: s.etcdAccess.member(), unverified: s.etcdAccess.unverified}
 	if c.etcd != nil {
 		c.leader, c.rev = c.etcd.Position()
 	}
@@ -50,7 +50,7 @@ func newHistoryCheck(s *Membership) *historyCheck {
 }
 
 func (c *historyCheck) step(ctx context.Context) {
-	if etcd := c.s.office.member(); etcd != c.etcd {
+	if etcd := c.s.etcdAccess.member(); etcd != c.etcd {
 		*c = historyCheck{s: c.s, etcd: etcd}
 	}
 	if c.etcd == nil || c.failed {

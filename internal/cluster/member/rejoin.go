@@ -45,7 +45,7 @@ func (s *Membership) startMember(ctx context.Context) (etcd *kv.EtcdServer, err 
 		etcd, err = m.startWhileAccepted(ctx)
 	}
 	if err == nil {
-		s.office.unverified = m.stopped.History
+		s.etcdAccess.unverified = m.stopped.History
 		return etcd, nil
 	}
 	if errors.Is(err, ErrDuplicate) {

@@ -30,7 +30,7 @@ func (s *Membership) stepDown(running context.Context, etcd *kv.EtcdServer, addr
 		return err
 	}
 	defer s.endChange()
-	if s.office.member() != etcd {
+	if s.etcdAccess.member() != etcd {
 		return nil
 	}
 	proxies, client, err := s.dialTunnels([]string{addr})
@@ -45,8 +45,8 @@ func (s *Membership) stepDown(running context.Context, etcd *kv.EtcdServer, addr
 	s.log.Warn(replacedMessage, "controller", addr)
 	etcd.Retire()
 	s.members.SetEtcd("")
-	s.office.set(nil, proxies, client)
-	s.office.way.Use(client)
+	s.etcdAccess.set(nil, proxies, client)
+	s.etcdAccess.way.Use(client)
 	if err = s.session().SetRoles(ctx, s.Roles()); errors.Is(err, atoll.ErrFenced) {
 		err = nil
 	}

@@ -16,8 +16,8 @@ const supersededEvery = 30 * time.Second
 // controller with a quorum only reports that, because the other may be an operator's drill.
 func (s *Membership) CheckSuperseded(ctx context.Context) {
 	var problems []catalog.Problem
-	defer func() { s.office.superseded.Store(&problems) }()
-	if s.office.member() == nil {
+	defer func() { s.etcdAccess.superseded.Store(&problems) }()
+	if s.etcdAccess.member() == nil {
 		return
 	}
 	q := s.home.findQuorumFrom(ctx, s.cfg, listen.HandshakeTimeout, s.cat.State().Generation+1)
@@ -37,7 +37,7 @@ func (s *Membership) CheckSuperseded(ctx context.Context) {
 
 // Superseded returns what CheckSuperseded found last.
 func (s *Membership) Superseded() []catalog.Problem {
-	if problems := s.office.superseded.Load(); problems != nil && s.office.member() != nil {
+	if problems := s.etcdAccess.superseded.Load(); problems != nil && s.etcdAccess.member() != nil {
 		return *problems
 	}
 	return nil

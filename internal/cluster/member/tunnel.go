@@ -187,7 +187,7 @@ func (s *Membership) learned(alive []string) error {
 	if len(alive) == 0 || slices.Equal(members, known) {
 		return nil
 	}
-	proxies := s.office.tunnels()
+	proxies := s.etcdAccess.tunnels()
 	have := make([]string, len(proxies))
 	for i, p := range proxies {
 		have[i] = *p.member.Load()

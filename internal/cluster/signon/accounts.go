@@ -49,7 +49,7 @@ func suspend(u *catalog.User, why string) (event string) {
 	return "suspended, because " + why
 }
 
-// reject is suspend for a refusal that has lasted to the end of the grace period. It also ends the user's logins for good.
+// reject is suspend for a refusal that has lasted to the end of the grace period. It also ends the user's logins permanently.
 func reject(u *catalog.User) (event string) {
 	if len(u.SignOn.Logins) > 0 {
 		u.SignOn.Logins, event = nil, "its passwords are deleted, because the identity provider has refused it until the end of the grace period"
@@ -214,7 +214,7 @@ func (s *Service) EndLogins(ctx context.Context, r *atollv1.EndLoginsRequest) (*
 	return &atollv1.EndLoginsResponse{}, err
 }
 
-// SignOut implements api.SignOn. Its result does not tell whether the user or the password exists.
+// SignOut implements api.SignOn. Its result does not reveal whether the user or the password exists.
 func (s *Service) SignOut(ctx context.Context, login api.SignOut) error {
 	if login.Password == "" {
 		return invalid("sign out: the password is missing")

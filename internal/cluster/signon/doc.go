@@ -9,8 +9,8 @@
 // nobody has, and it keeps that name. All decisions take effect by writing that record, as for a local user.
 //
 // The leader redeems each account's refresh token periodically, and reads its groups again (Service.Run). A refusal
-// suspends the account at once, and is final when the grace period ends. Without a clear answer, the account works until
+// suspends the account immediately, and is final when the grace period ends. Without a clear answer, the account works until
 // then. No answer keeps an account working for longer than the login life after its last sign-in.
 //
-// The provider's metadata and keys are read again for each sign-in, so a key that it withdraws is refused at once.
+// The provider's metadata and keys are read again for each sign-in, so a key that it withdraws is refused immediately.
 package signon

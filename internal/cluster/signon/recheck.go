@@ -95,7 +95,7 @@ func (s *Service) mustSignIn(p *catalog.Provider, check catalog.SignOnCheck) boo
 func (s *Service) withUnsaved(name string, stored catalog.SignOnCheck) catalog.SignOnCheck {
 	value, _ := s.unsaved.Load(name)
 	if lost, ok := value.(catalog.SignOnCheck); ok && lost.Rev == stored.Rev {
-		stored.RefreshToken, stored.Asked = lost.RefreshToken, time.Time{} // It is due at once.
+		stored.RefreshToken, stored.Asked = lost.RefreshToken, time.Time{} // It is due immediately.
 	} else if ok && lost.Rev < stored.Rev {
 		s.unsaved.CompareAndDelete(name, value)
 	}

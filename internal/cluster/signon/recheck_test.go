@@ -78,7 +78,7 @@ func (c *cluster) credentials() map[string]func() bool {
 			return errorOf(c.server.Env().Auth.Identify(ctx, auth.LoggedIn("alice"))) == nil
 		},
 		"Redis connection": func() bool {
-			_, _ = redis.Write([]byte("PING\r\n")) // The read tells of an error.
+			_, _ = redis.Write([]byte("PING\r\n")) // The read reports an error.
 			line, _ := redis.Reader.ReadString('\n')
 			return line == "+PONG\r\n"
 		},
@@ -172,7 +172,7 @@ func TestGracePeriod(t *testing.T) {
 			within(t, recheck+closing, "her login works again", func() bool { return works(t, alice) == nil })
 		}
 		c.provider.inject(failsAt("", http.StatusBadGateway))
-		eventually(t, "status tells of the outage", func() bool { return strings.Contains(c.doctor(), "cannot check users at the identity provider") })
+		eventually(t, "status reports the outage", func() bool { return strings.Contains(c.doctor(), "cannot check users at the identity provider") })
 	})
 }
 

@@ -31,7 +31,7 @@ type Service struct {
 	opts  Options
 	cat   *catalog.Catalog
 	steps chan struct{} // This semaphore limits the steps of sign-ins, which anybody can ask for.
-	hosts hostTurns
+	hosts hostLimiter
 
 	discovered atomic.Pointer[discovery]
 	// unsaved has the checks that the catalog has not taken, by the names of their users. Their refresh tokens may be the only valid ones.

@@ -18,7 +18,7 @@ import (
 
 const (
 	maxSteps = 16              // A server works on this many steps of sign-ins at a time.
-	stepWait = 5 * time.Second // A further step waits this long for its turn.
+	stepWait = 5 * time.Second // A further step waits this long for a slot.
 
 	discoveryLife = time.Minute // Sign-ins begin with the same metadata of the provider for this long.
 
@@ -51,7 +51,7 @@ func parseFlow(p *catalog.Provider, text string) (flow, error) {
 
 var errOtherFlow = fmt.Errorf("this answer belongs to another sign-in; sign in again: %w", atoll.ErrDenied)
 
-// step waits for a turn, and returns the provider and a context. The caller must call done with the
+// step waits for a slot, and returns the provider and a context. The caller must call done with the
 // step's result, unless there is an error.
 func (s *Service) step(ctx context.Context) (_ context.Context, p *catalog.Provider, done func(error), err error) {
 	if p, err = s.provider(); err != nil {

@@ -134,7 +134,7 @@ func clusterDecompressor(decode func(*clusterDecoder, io.Reader) error) qcow2.De
 		}
 		file, ok := outer.(*checkedFile)
 		if !ok {
-			return nil, fmt.Errorf("a cluster comes from a %T, which does not tell its size", r)
+			return nil, fmt.Errorf("a cluster comes from a %T, which does not report its size", r)
 		}
 		d, _ := pool.Get().(*clusterDecoder)
 		if d == nil || int64(len(d.cluster)) != file.clusterSize {

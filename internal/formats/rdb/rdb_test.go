@@ -19,7 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew, with the servers of rdbtest.Programs")
+var update = flag.Bool("update", false, "rewrite the golden files, with the servers of rdbtest.Programs")
 
 // sample is what the golden files hold, and sampleItems what a Reader must make of it.
 const sample = `SET int -70000

@@ -36,8 +36,8 @@ const (
 // between two requests, which leaves the others waiting in the kernel.
 type device struct {
 	endpoint
-	handle func(request []byte) // handle may use the bytes only until it returns.
-	turn   sync.Mutex           // Of a fixed number of readers, only the one with this lock reads.
+	handle  func(request []byte) // handle may use the bytes only until it returns.
+	reading sync.Mutex           // Of a fixed number of readers, only the one with this lock reads.
 
 	intake  intake      // intake is set before start.
 	stalled atomic.Bool // The window has stayed full, and no request has added to it since.
@@ -84,7 +84,7 @@ func (d *device) start(handle func([]byte), readers int) {
 		d.readers.Go(d.read)
 	}
 	for range readers {
-		d.readers.Go(d.readInTurn)
+		d.readers.Go(d.readSerially)
 	}
 }
 
@@ -111,7 +111,7 @@ func (d *device) read() {
 	defer spare.Release()
 	for idle := d.idle.Load(); idle < minIdle || idle <= d.maxIdle && spare.TrySpare(maxMessage); idle = d.idle.Load() {
 		d.idle.Add(1)
-		d.awaitRoom()
+		d.awaitWindow()
 		buf := d.buffers.Get().(*[]byte)
 		p := d.next(*buf)
 		last := d.idle.Add(-1) == 0
@@ -157,13 +157,13 @@ func (d *device) hold(request, buf []byte) (bytes int64) {
 	return bytes
 }
 
-// readInTurn is read for a relay, whose handler waits for no answer. Passing requests from thread to thread would
+// readSerially is read for a relay, whose handler waits for no answer. Passing requests from thread to thread would
 // cost more than most of them do. So one reader takes all, and makes way for the next only to send a large one.
-func (d *device) readInTurn() {
+func (d *device) readSerially() {
 	buf := d.buffers.Get().(*[]byte)
 	defer d.buffers.Put(buf)
-	d.turn.Lock()
-	defer d.turn.Unlock()
+	d.reading.Lock()
+	defer d.reading.Unlock()
 	for {
 		d.idle.Add(1)
 		p := d.next(*buf)
@@ -174,9 +174,9 @@ func (d *device) readInTurn() {
 		case len(p) <= largeRequest:
 			d.handle(p)
 		default:
-			d.turn.Unlock()
+			d.reading.Unlock()
 			d.handle(p)
-			d.turn.Lock()
+			d.reading.Lock()
 		}
 	}
 }

@@ -17,7 +17,7 @@ const (
 	// maxBackground is how many direct requests, reads ahead and writebacks a kernel sends at a time.
 	maxBackground = 128
 	// maxWaitingWrites is how many direct writes may wait for a notice. A notice waits for the pages that are being
-	// read, so the kernel must have room to send their READs.
+	// read, so the kernel must have free slots to send their READs.
 	maxWaitingWrites = maxBackground - 8
 )
 

@@ -14,34 +14,34 @@ type earlyOrder struct {
 	failed atomic.Bool
 }
 
-// turn is a request's place in the order.
-type turn struct {
+// position is a request's place in the order.
+type position struct {
 	order *earlyOrder
 	after chan struct{} // after is nil if there has been no early request.
 	done  chan struct{} // done is nil unless the request is early.
 }
 
-func (o *earlyOrder) next(early bool) turn {
-	t := turn{order: o, after: o.last}
+func (o *earlyOrder) next(early bool) position {
+	p := position{order: o, after: o.last}
 	if early {
-		t.done = make(chan struct{})
-		o.last = t.done
+		p.done = make(chan struct{})
+		o.last = p.done
 	}
-	return t
+	return p
 }
 
 // due reports whether run would not wait.
-func (t turn) due() bool { return t.after == nil || isClosed(t.after) }
+func (p position) due() bool { return p.after == nil || isClosed(p.after) }
 
-// run waits for the turn, and calls answer unless an early request has failed. Each request that it waits for has a deadline.
-func (t turn) run(answer func()) (ran bool) {
-	if t.after != nil {
-		<-t.after
+// run waits until the request is due, and calls answer unless an early request has failed. Each request that it waits for has a deadline.
+func (p position) run(answer func()) (ran bool) {
+	if p.after != nil {
+		<-p.after
 	}
-	if t.done != nil {
-		defer close(t.done)
+	if p.done != nil {
+		defer close(p.done)
 	}
-	if t.order.failed.Load() {
+	if p.order.failed.Load() {
 		return false
 	}
 	answer()
@@ -72,14 +72,14 @@ func (c *remote) handleEarly(p []byte) {
 
 // takeReturn ends a write lease, once its changes are made.
 func (c *remote) takeReturn(p []byte) {
-	id, end, turn := requestID(p), c.responder.raw.c.ReturnWriteLease(nodeID(p)), c.early.next(false)
+	id, end, position := requestID(p), c.responder.raw.c.ReturnWriteLease(nodeID(p)), c.early.next(false)
 	finish := func() {
-		succeeded := turn.run(func() {})
+		succeeded := position.run(func() {})
 		if end(succeeded); succeeded && id != 0 {
 			_ = c.send(replyTo(id, 0, nil), nil) // A failed send closes the connection.
 		}
 	}
-	if turn.due() {
+	if position.due() {
 		finish()
 	} else {
 		c.requests.Go(finish)

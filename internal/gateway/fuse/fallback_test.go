@@ -103,13 +103,13 @@ func TestPauseWithoutAnswer(t *testing.T) {
 // relayOver resumes a paused mount over a faulty connection, and stops its checkpoints. The channel
 // is closed when the primary has lost that connection.
 func (c *crashing) relayOver(fault func(net.Conn) net.Conn) <-chan struct{} {
-	near, far := connPair(c.t)
+	local, remote := connPair(c.t)
 	f, over := c.p.f, make(chan struct{})
 	c.p.served.Go(func() {
 		defer close(over)
-		_ = Serve(context.Background(), f, fault(far), c.o) // The other end sees an error.
+		_ = Serve(context.Background(), f, fault(remote), c.o) // The other end sees an error.
 	})
-	mount, err := c.paused.Relay(near, c.o)
+	mount, err := c.paused.Relay(local, c.o)
 	no(c.t, err)
 	c.Mount, c.paused = mount, nil
 	c.stopCheckpoints()

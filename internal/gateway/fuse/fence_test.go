@@ -48,27 +48,27 @@ func TestLostLockUndoesNothing(t *testing.T) {
 			no(t, slow.Start())
 			defer func() { _, _ = in.Close(), slow.Wait() }() // SQLite exits with an error for the failed statements.
 			lines := bufio.NewScanner(out)
-			tell := func(statements string) {
+			send := func(statements string) {
 				fmt.Fprintf(in, "%s\n.print done\n", statements)
 				for lines.Scan() && lines.Text() != "done" {
 				}
 			}
-			tell("BEGIN IMMEDIATE; SELECT n FROM t;")
+			send("BEGIN IMMEDIATE; SELECT n FROM t;")
 
 			for range 2 {
 				no(t, m.Cut())
 				m = mount(t, f, dir)
 			}
 			sql("UPDATE t SET n = 2")
-			tell("UPDATE t SET n = n + 10;\nCOMMIT;")
+			send("UPDATE t SET n = n + 10;\nCOMMIT;")
 			if n := sql("SELECT n FROM t"); n != "2" {
 				t.Fatalf("n is %s after 2 was committed", n)
 			}
-			tell("SELECT writefile('" + db + ".other', 'x');")
+			send("SELECT writefile('" + db + ".other', 'x');")
 			if _, err := os.Stat(db + ".other"); err == nil {
 				t.Fatal("the process made a file while it believed that it had its lock")
 			}
-			tell(".open " + db + "\nUPDATE t SET n = n + 1;")
+			send(".open " + db + "\nUPDATE t SET n = n + 1;")
 			if n := sql("SELECT n FROM t"); n != "3" {
 				t.Fatalf("n is %s after the process reopened the database and added 1 to 2", n)
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
-// Linux tells a mount of the type fuse neither of umount(2) nor of sync(2) and syncfs(2). It tells one of the type
+// Linux notifies a mount of the type fuse neither of umount(2) nor of sync(2) and syncfs(2). It notifies one of the type
 // fuseblk, and waits for the answer: DESTROY always, and SYNCFS from 6.18 on. That type needs root and a block device,
 // which the kernel never reads. So each such mount has an empty loop device, which ends with it.
 

@@ -202,7 +202,7 @@ func (p *Paused) close(held bool) {
 }
 
 // pausedAddress is an abstract socket address that is bound while the mount of a number is paused. It also
-// tells whether the mount has changes that are not durable.
+// shows whether the mount has changes that are not durable.
 func pausedAddress(minor int, unsynced bool) *unix.SockaddrUnix {
 	name := fmt.Sprint("@atoll/paused-mount/", minor)
 	if unsynced {

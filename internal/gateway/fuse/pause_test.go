@@ -71,22 +71,22 @@ func newVersionPrimary(t *testing.T) *primary {
 	return p
 }
 
-func connPair(t testing.TB) (near, far net.Conn) {
+func connPair(t testing.TB) (local, remote net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	no(t, err)
 	defer l.Close()
-	near, err = net.Dial("tcp", l.Addr().String())
+	local, err = net.Dial("tcp", l.Addr().String())
 	no(t, err)
-	far, err = l.Accept()
+	remote, err = l.Accept()
 	no(t, err)
-	return near, far
+	return local, remote
 }
 
 func (p *primary) dial(o Options) net.Conn {
-	near, far := connPair(p.t)
+	local, remote := connPair(p.t)
 	f := p.f
-	p.served.Go(func() { _ = Serve(context.Background(), f, far, o) }) // The other end sees an error.
-	return near
+	p.served.Go(func() { _ = Serve(context.Background(), f, remote, o) }) // The other end sees an error.
+	return local
 }
 
 // moving is a mount that is paused and resumed.

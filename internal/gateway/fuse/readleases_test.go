@@ -76,11 +76,11 @@ func (c *countedRelay) count(work func()) (n int64) {
 }
 
 // awaitCount repeats work until it needs so few requests. On a busy machine, leases may expire during any one try.
-func (c *countedRelay) awaitCount(t *testing.T, most int64, work func()) {
+func (c *countedRelay) awaitCount(t *testing.T, limit int64, work func()) {
 	t.Helper()
 	eventually(t, func() error {
-		if n := c.count(work); n > most {
-			return fmt.Errorf("%d requests have reached the primary, want at most %d", n, most)
+		if n := c.count(work); n > limit {
+			return fmt.Errorf("%d requests have reached the primary, want at most %d", n, limit)
 		}
 		return nil
 	})

@@ -17,7 +17,7 @@ import (
 // fails the open files of an inode whose generation changes. So they travel in the process ID of the kernel's INIT,
 // which every ticket keeps. No kernel sets these bits.
 const (
-	// FlagNFSExport keeps a file handle from naming another file, and makes changes of names and attributes durable at once.
+	// FlagNFSExport keeps a file handle from naming another file, and makes changes of names and attributes durable immediately.
 	// Modes give nobody more than ACLs do.
 	FlagNFSExport = 1 << 30
 	// FlagGMTVersions lists versions by their times, as Samba's shadow_copy2 expects.
@@ -79,7 +79,7 @@ func (r *raw) shownMode(a *fs.Attr) uint32 {
 }
 
 // commitForNFS makes a change of names or attributes durable. NFS clients never send one again, and NFS-Ganesha does
-// not sync it. A replay therefore never creates a file anew, which would give it another generation.
+// not sync it. A replay therefore never creates a file again, which would give it another generation.
 func (r *raw) commitForNFS(p []byte) error {
 	switch op := opcode(p); {
 	case !r.nfsExport || r.c.Recovering():

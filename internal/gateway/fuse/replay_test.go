@@ -82,15 +82,15 @@ func (c *crashing) awaitToken() {
 }
 
 func (c *crashing) reconnect() error {
-	near, far := connPair(c.t)
-	f, conn := c.p.f, lossyConn{far, c, c.paused.journal}
+	local, remote := connPair(c.t)
+	f, conn := c.p.f, lossyConn{remote, c, c.paused.journal}
 	over := make(chan struct{})
-	c.conn, c.over = far, over
+	c.conn, c.over = remote, over
 	c.p.served.Go(func() {
 		defer close(over)
 		_ = Serve(context.Background(), f, conn, c.o) // The other end sees an error.
 	})
-	next, err := c.paused.Relay(near, c.o)
+	next, err := c.paused.Relay(local, c.o)
 	if err == nil {
 		c.Mount, c.paused = next, nil
 	}

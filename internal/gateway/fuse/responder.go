@@ -223,7 +223,7 @@ func (s *responder) negotiate(init []byte) ([]byte, error) {
 func (s *responder) start() {
 	s.usage.responder.Store(s)
 	r := s.raw
-	telling, stop := context.WithCancel(r.life)
+	notifying, stop := context.WithCancel(r.life)
 	stopped := make(chan struct{})
 	s.stopNotifying = func() {
 		stop()
@@ -235,13 +235,13 @@ func (s *responder) start() {
 	go func() {
 		defer close(stopped)
 		defer s.refuseLeases()
-		if err := r.catchUp(telling); err != nil {
+		if err := r.catchUp(notifying); err != nil {
 			s.log.Warn("locks of other mounts not restored; mounting again", "err", err)
 			s.link.fail()
 		}
 		var pruning sync.WaitGroup
-		pruning.Go(func() { s.limitNodes(telling) })
-		r.tell(telling)
+		pruning.Go(func() { s.limitNodes(notifying) })
+		r.tell(notifying)
 		stop()
 		pruning.Wait()
 	}()

@@ -180,10 +180,10 @@ func (c *remote) dispatch(p []byte) error {
 		c.takeReturn(p)
 		return nil
 	}
-	answered, turn := c.responder.raw.pages.arrived(p), c.early.next(early)
-	if usuallyQuick(p) && !c.responder.raw.pages.needsNotice(p) && turn.due() {
+	answered, position := c.responder.raw.pages.arrived(p), c.early.next(early)
+	if usuallyQuick(p) && !c.responder.raw.pages.needsNotice(p) && position.due() {
 		c.requests.Add(1)
-		ran, err := c.watchdog.run(func() { turn.run(func() { handle(p) }) })
+		ran, err := c.watchdog.run(func() { position.run(func() { handle(p) }) })
 		c.requests.Done()
 		if ran {
 			answered()
@@ -202,7 +202,7 @@ func (c *remote) dispatch(p []byte) error {
 			c.largeReads <- struct{}{}
 			defer func() { <-c.largeReads }()
 		}
-		turn.run(func() { handle(buf.Bytes()) })
+		position.run(func() { handle(buf.Bytes()) })
 		answered()
 		buf.Release()
 	})

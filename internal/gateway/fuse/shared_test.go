@@ -58,7 +58,7 @@ func (both pair) interruptRecovery() {
 	var wg sync.WaitGroup
 	for i, c := range both {
 		if i != late {
-			wg.Go(func() { _ = c.reconnect() }) // The next try tells whether the mount is lost.
+			wg.Go(func() { _ = c.reconnect() }) // The next try shows whether the mount is lost.
 		}
 	}
 	time.Sleep(rand.N(10 * time.Millisecond))

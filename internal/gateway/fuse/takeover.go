@@ -10,7 +10,7 @@ import (
 // stay in flight, and the mount replays its journal at the next opening.
 
 // leavesToSuccessor reports whether an answer is an error that the next opening of the file system need not give.
-// A patient mount also waits for that while the primary's lease is in doubt.
+// A patient mount also waits for that while the primary's lease may have ended.
 func (r *raw) leavesToSuccessor(answer []byte, patient bool) bool {
 	errno := replyError(answer)
 	failed := errno == unix.EIO || errno == unix.ETIMEDOUT

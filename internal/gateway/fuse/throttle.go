@@ -28,8 +28,8 @@ type urgency struct {
 	fullAt  time.Time // A reader last found the window full at this time.
 }
 
-// awaitRoom waits briefly while the window is full.
-func (d *device) awaitRoom() {
+// awaitWindow waits briefly while the window is full.
+func (d *device) awaitWindow() {
 	if d.stalled.Load() || d.intake.Try(0) {
 		return
 	}

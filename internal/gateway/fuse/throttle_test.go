@@ -22,7 +22,7 @@ func (k writebackKernel) Write([]byte) unix.Errno {
 	return 0
 }
 
-// fullDevice returns a device whose window has no room.
+// fullDevice returns a device whose window is full.
 func fullDevice(e endpoint) *device {
 	share, d := budget.NewCacheShare(budget.MountRequests, 1), newDevice(e, maxMessage)
 	d.intake = intake{share.NewWindow(windowFloor), share}
@@ -30,7 +30,7 @@ func fullDevice(e endpoint) *device {
 	return d
 }
 
-// The WRITEs that a notice causes are read at once, although the requests that wait for it fill the window.
+// The WRITEs that a notice causes are read immediately, although the requests that wait for it fill the window.
 func TestFullWindowLetsPagesBeWrittenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 50
@@ -64,7 +64,7 @@ func TestUnlockDrainsTheKernel(t *testing.T) {
 		t.Fatal("the lock is refused")
 	}
 	done := d.hurry()
-	d.awaitRoom()
+	d.awaitWindow()
 	done()
 	_, err = unix.Write(fds[1], message(opWrite, 2))
 	no(t, err)

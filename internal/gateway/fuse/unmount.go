@@ -41,7 +41,7 @@ func asRootSync(p []byte) []byte {
 	return p
 }
 
-// syncAfterUnmount is for mounts whose kernel does not wait at an unmount. Their last changes become durable at once,
+// syncAfterUnmount is for mounts whose kernel does not wait at an unmount. Their last changes become durable immediately,
 // not with the next periodic sync.
 func syncAfterUnmount(f *fs.FS) {
 	ctx, cancel := context.WithTimeout(context.Background(), lastSyncWait)

@@ -90,14 +90,14 @@ func newBehind(t *testing.T, p *primary) *behind {
 	b, gate := &behind{crashing: p.mountCrashing(t, false, Options{}), other: p.f.Attach(fs.ClientOptions{})}, new(sync.RWMutex)
 	t.Cleanup(b.other.Close)
 	b.pause()
-	near, far := connPair(t)
+	local, remote := connPair(t)
 	f, over := p.f, make(chan struct{})
-	b.conn, b.over = far, over
+	b.conn, b.over = remote, over
 	p.served.Go(func() {
 		defer close(over)
-		_ = Serve(context.Background(), f, heldConn{far, gate}, b.o) // The other end sees an error.
+		_ = Serve(context.Background(), f, heldConn{remote, gate}, b.o) // The other end sees an error.
 	})
-	next, err := b.paused.Relay(near, b.o)
+	next, err := b.paused.Relay(local, b.o)
 	no(t, err)
 	b.Mount, b.paused = next, nil
 	b.awaitToken()

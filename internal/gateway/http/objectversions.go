@@ -36,7 +36,7 @@ type retention struct {
 	Years uint16 `json:"years,omitempty"`
 }
 
-// objectVersions tells whether the file system has S3's versioning, and lists the newest versions of the key that is the path.
+// objectVersions reports whether the file system has S3's versioning, and lists the newest versions of the key that is the path.
 func (q *request) objectVersions() error {
 	if q.r.URL.Query().Get("object-versions") == "deleted" {
 		return q.deletedObjects()

@@ -45,7 +45,7 @@ func (q *request) serveAcross() error {
 
 // openSource opens the request's file system here, or begins to read from its primary.
 func (q *request) openSource() (release func(), err error) {
-	stay, primary, err := q.b.VisitSource(q.ctx, q.name, q.r.Method == "MOVE")
+	handle, primary, err := q.b.VisitSource(q.ctx, q.name, q.r.Method == "MOVE")
 	if err != nil {
 		return nil, err
 	}
@@ -53,10 +53,10 @@ func (q *request) openSource() (release func(), err error) {
 	if primary != nil {
 		return q.requestTree()
 	}
-	q.f, q.id, q.c, q.remote = stay.FS, stay.ID, stay.FS.Attach(fs.ClientOptions{Hold: true}), nil
+	q.f, q.id, q.c, q.remote = handle.FS, handle.ID, handle.FS.Attach(fs.ClientOptions{Hold: true}), nil
 	return func() {
 		q.c.Close()
-		stay.Leave()
+		handle.Leave()
 	}, nil
 }
 

@@ -74,7 +74,7 @@ func (s *Service) keepUnread(h *handle) {
 	s.trimUnread(h, free)
 }
 
-// trimListers makes room for one more handle: idle handles lose their entries, and the others keep an equal part. s.mu is held.
+// trimListers frees memory for one more handle: idle handles lose their entries, and the others keep an equal part. s.mu is held.
 func (s *Service) trimListers() {
 	idleSince, busy := time.Now().Add(-budget.StallTime).UnixNano(), int64(1)
 	for h := range s.mu.listers {

@@ -11,7 +11,7 @@ import (
 )
 
 // Durable writes wait for one another in the device's log anyway, so a goroutine for each gains nothing. The reader
-// queues small ones instead. One worker passes all that are queued to the device in one call, and replies to them at once.
+// queues small ones instead. One worker passes all that are queued to the device in one call, and replies to them together.
 const (
 	// A batch begins beside others once it has pipelineBytes, so that deep queues overlap their round trips.
 	pipelineBytes = 64 << 10

@@ -40,12 +40,12 @@ func pipeClient(t *testing.T, s *Server, stall *atomic.Bool) *Client {
 // pipeTo is pipeClient for any export. wrap, which may be nil, gets the client's end.
 func pipeTo(t *testing.T, s *Server, name string, wrap func(net.Conn) net.Conn) *Client {
 	c, err := Dial(t.Context(), "nbd://localhost/"+name, DialOptions{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		s.wg.Go(func() { s.ServeConn(far) })
+		local, remote := net.Pipe()
+		s.wg.Go(func() { s.ServeConn(remote) })
 		if wrap != nil {
-			near = wrap(near)
+			local = wrap(local)
 		}
-		return near, nil
+		return local, nil
 	}})
 	if err != nil {
 		t.Fatal(err)

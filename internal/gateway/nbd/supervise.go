@@ -20,7 +20,7 @@ const (
 
 // Supervise fails the pool's requests with ErrUnreachable if they stall, their server greets no new connection, and
 // the export's present URIs, which locate returns, no longer include that server. A server that is only slow is never
-// left, because its writes could land after their retries. Call it at most once, before the pool is shared.
+// left, because its writes could be applied after their retries. Call it at most once, before the pool is shared.
 func (p *Pool) Supervise(locate func(context.Context) ([]string, error)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	p.stopSupervisor = cancel

@@ -51,7 +51,7 @@ func TestCachesStayWithinTheirShare(t *testing.T) {
 	}
 }
 
-// When the share shrinks, clients are told of their keys, and loaded scripts still run.
+// When the share shrinks, clients are notified of their keys, and loaded scripts still run.
 func TestCachesShrink(t *testing.T) {
 	addr, share := startWithCaches(t)
 	c, tracker := dial(t, addr), dial(t, addr)

@@ -47,7 +47,7 @@ func (c *conn) watchedBytes() int {
 }
 
 // mayKeep reports whether the connection may keep n more bytes, and otherwise answers with an error. Server.stateBytes
-// only grows, and is counted anew when it reaches the limit. A link stands for clients that their servers have admitted.
+// only grows, and is counted again when it reaches the limit. A link stands for clients that their servers have admitted.
 func (c *conn) mayKeep(n int) bool {
 	if c.stateBytes()+n <= stateAllowance {
 		return true

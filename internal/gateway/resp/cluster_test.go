@@ -260,14 +260,14 @@ func TestKeyspaceEventsCrossServers(t *testing.T) {
 // Settings that change what commands do reach the primary, whichever server takes them.
 func TestSettingsCrossServers(t *testing.T) {
 	c := startCluster(t, 2)
-	near, far := c.dial(0, "default"), c.dial(1, "default")
-	far.want("+OK", "CONFIG", "SET", "lua-time-limit", "1", "stream-node-max-entries", "1", "hz", "20")
-	near.want("+OK", "CONFIG", "SET", "proto-max-bulk-len", "2mb")
-	far.want("[hz 20 proto-max-bulk-len 2mb]", "CONFIG", "GET", "hz", "proto-max-bulk-len")
-	near.want("[hz 10 lua-time-limit 1]", "CONFIG", "GET", "hz", "lua-time-limit")
-	far.runAll("XADD s 1 f v\nXADD s 2 f v")
-	far.want(":1", "XTRIM", "s", "MAXLEN", "~", "1")
-	if reply := far.do("EVAL", "while true do end", "0"); !strings.Contains(reply, "(1 ms)") {
+	local, remote := c.dial(0, "default"), c.dial(1, "default")
+	remote.want("+OK", "CONFIG", "SET", "lua-time-limit", "1", "stream-node-max-entries", "1", "hz", "20")
+	local.want("+OK", "CONFIG", "SET", "proto-max-bulk-len", "2mb")
+	remote.want("[hz 20 proto-max-bulk-len 2mb]", "CONFIG", "GET", "hz", "proto-max-bulk-len")
+	local.want("[hz 10 lua-time-limit 1]", "CONFIG", "GET", "hz", "lua-time-limit")
+	remote.runAll("XADD s 1 f v\nXADD s 2 f v")
+	remote.want(":1", "XTRIM", "s", "MAXLEN", "~", "1")
+	if reply := remote.do("EVAL", "while true do end", "0"); !strings.Contains(reply, "(1 ms)") {
 		t.Errorf("the script ended with %s", reply)
 	}
 }
@@ -333,15 +333,15 @@ func TestTransactionsAtAnyServer(t *testing.T) {
 // When the primary dies, reads and waiting commands go to the next. A write is never sent again.
 func TestPrimaryDies(t *testing.T) {
 	c := startCluster(t, 2)
-	near := c.dial(0, "alice")
-	near.want("+OK", "SET", "n", "1")
+	local := c.dial(0, "alice")
+	local.want("+OK", "SET", "n", "1")
 	c.dyingPrimary("n")
 	c.dial(1, "alice").want("1", "GET", "n")
 
 	c.dyingPrimary("0")
 	worker := c.dial(1, "alice")
 	worker.send("BLPOP", "jobs", "0")
-	near.want(":1", "RPUSH", "jobs", "one")
+	local.want(":1", "RPUSH", "jobs", "one")
 	worker.hears("[jobs one]")
 
 	for _, command := range [][]string{{"INCR", "n"}, {"EVAL", "return redis.call('incr', KEYS[1])", "1", "n"},
@@ -357,13 +357,13 @@ func TestPrimaryDies(t *testing.T) {
 	writer.want("+QUEUED", "INCR", "n")
 	writer.send("EXEC")
 	writer.isClosed()
-	near.want("1", "GET", "n")
+	local.want("1", "GET", "n")
 }
 
 // A client that leaves while its server looks for the primary takes no element.
 func TestDisconnectedClientPopsNothing(t *testing.T) {
 	c := startCluster(t, 2)
-	near, gone, other := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
+	local, gone, other := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
 	gate := make(chan struct{})
 	c.mu.Lock()
 	c.gate = gate
@@ -374,10 +374,10 @@ func TestDisconnectedClientPopsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	other.want("+PONG", "PING") // The server has seen the end, which came before.
-	near.want(":1", "RPUSH", "jobs", "one")
+	local.want(":1", "RPUSH", "jobs", "one")
 	gate <- struct{}{}
 	gone.isClosed()
-	near.want(":1", "LLEN", "jobs")
+	local.want(":1", "LLEN", "jobs")
 }
 
 // A script's text goes to the primary once, however often a transaction calls it.

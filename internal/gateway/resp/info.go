@@ -101,7 +101,7 @@ type report struct {
 	figures figures // They stand in if the database is busy when the loop looks.
 }
 
-// figures are what a turn has shown of a database. They may be told when their mark is durable.
+// figures are what a turn has shown of a database. They may be reported when their mark is durable.
 type figures struct {
 	mark    mark
 	census  db.Census

@@ -202,9 +202,9 @@ func TestErrorCodesAreBounded(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	owner, s := startForwarding(t)
+	primary, s := startForwarding(t)
 	addr, direct := start(t, resp.Options{})
-	dial(t, owner).want("+OK", "SET", "k", "v")
+	dial(t, primary).want("+OK", "SET", "k", "v")
 	dial(t, s.addr).runAll("GET k\nGET k")
 	dial(t, addr).runAll("SET k v\nGET k\nGET none\nLPOP k\nCONFIG RESETSTAT\nGET k\nGET\nNOPE\nEVAL return~{err='SECRET~x'} 0")
 	for server, want := range map[*resp.Server]map[string]float64{

@@ -94,7 +94,7 @@ func (js *jobs) Offload(work func()) {
 // Patience implements db.Scheduler.
 func (js *jobs) Patience() time.Duration { return js.firstSlice / 2 }
 
-// mayPause is false for a command that was aborted for memory, since its caller has to learn of that at once.
+// mayPause is false for a command that was aborted for memory, since its caller has to learn of that immediately.
 func (js *jobs) mayPause() bool { return !js.draining && js.current.c.mem.wanted == 0 }
 
 // pauseCommand is pause without a charge to the time limit of a script that has called the command.

@@ -53,8 +53,8 @@ func (g *luaGenerator) pick(list ...string) string { return list[g.IntN(len(list
 func (g *luaGenerator) word(list string) string { return g.pick(strings.Fields(list)...) }
 
 // several joins a random number of results of part, within the given bounds.
-func (g *luaGenerator) several(least, most int, separator string, part func() string) string {
-	parts := make([]string, least+g.IntN(most-least+1))
+func (g *luaGenerator) several(low, high int, separator string, part func() string) string {
+	parts := make([]string, low+g.IntN(high-low+1))
 	for i := range parts {
 		parts[i] = part()
 	}
@@ -80,8 +80,8 @@ func (g *luaGenerator) program() string {
 	return luaPrelude + kinds[g.IntN(len(kinds))]() + "\nreturn out"
 }
 
-func (g *luaGenerator) attempts(most int, call func() string) string {
-	return g.several(1, most, "\n", func() string { return "try(function() return " + call() + " end)" })
+func (g *luaGenerator) attempts(high int, call func() string) string {
+	return g.several(1, high, "\n", func() string { return "try(function() return " + call() + " end)" })
 }
 
 func (g *luaGenerator) small() string { return fmt.Sprint(g.IntN(12) - 3) }
@@ -396,8 +396,8 @@ func (g *luaGenerator) statement() string {
 	return "say(xpcall(function(...) " + g.function() + " end, " + g.word("say id error nil") + "))"
 }
 
-func (g *luaGenerator) expressions(least, most int) string {
-	return g.several(least, most, ", ", func() string { return g.expression(2) })
+func (g *luaGenerator) expressions(low, high int) string {
+	return g.several(low, high, ", ", func() string { return g.expression(2) })
 }
 
 func (g *luaGenerator) expression(depth int) string {

@@ -24,7 +24,7 @@ func (s *Server) Collector() prometheus.Collector {
 	return &collector{s: s,
 		connections: desc("connections", "Redis connections that are open, including those from other servers."),
 		accepted:    desc("accepted_total", "Redis connections that were accepted."),
-		rejected:    desc("rejected_total", "Redis connections that were closed at once, for their number or for lack of memory."),
+		rejected:    desc("rejected_total", "Redis connections that were closed immediately, for their number or for lack of memory."),
 		clients:     desc("clients", "Redis connections that are blocked, subscribed or tracking keys.", "state"),
 		commands:    desc("commands_total", "Redis commands that ran at this server, also in scripts and for other servers.", "command"),
 		seconds:     desc("command_seconds_total", "Time that these commands ran, from samples, without waiting for durability.", "command"),

@@ -9,7 +9,7 @@ import (
 )
 
 // A monitor is shown the commands that this server runs or forwards: those of its own user, or all
-// if that is an administrator. It runs hardly any commands itself, so no line lands inside a reply.
+// if that is an administrator. It runs hardly any commands itself, so no line appears inside a reply.
 
 // maxMonitorLine bounds a line of MONITOR, about. What does not fit is counted instead.
 const maxMonitorLine = 64 << 10
@@ -58,7 +58,7 @@ func (c *conn) show(cmd *command, a [][]byte) {
 	}
 }
 
-// showExec tells the monitors of an EXEC, which they see after its commands.
+// showExec notifies the monitors of an EXEC, which they see after its commands.
 func (c *conn) showExec() {
 	if len(c.l.monitors) > 0 {
 		c.show(c.l.s.commands["exec"], words("EXEC"))

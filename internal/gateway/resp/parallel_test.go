@@ -12,7 +12,7 @@ import (
 
 func TestFaultAtStartOfTurnEndsOnlyTheConnection(t *testing.T) {
 	d, err := db.OpenMemory(db.Options{Clock: func() int64 {
-		if bytes.Contains(debug.Stack(), []byte("(*turn).run")) {
+		if bytes.Contains(debug.Stack(), []byte("(*batchPart).run")) {
 			panic("fault")
 		}
 		return 1
@@ -30,10 +30,10 @@ func TestFaultAtStartOfTurnEndsOnlyTheConnection(t *testing.T) {
 
 	l := loopWithLateThread(&narrowSocket{})
 	c := &conn{l: l}
-	turn := &turn{o: &opened{Database: Database{DB: d}}, conns: []*conn{c}}
-	until("the fault", func() bool { turn.run(l); return turn.fault != nil })
-	turn.report(l)
-	if turn.finishLast(l); !c.closed {
+	part := &batchPart{o: &opened{Database: Database{DB: d}}, conns: []*conn{c}}
+	until("the fault", func() bool { part.run(l); return part.fault != nil })
+	part.report(l)
+	if part.finishLast(l); !c.closed {
 		t.Error("the connection is open")
 	}
 	var tx *db.Tx

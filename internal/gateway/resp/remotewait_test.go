@@ -125,17 +125,17 @@ func TestHalfCloseAtAnyServer(t *testing.T) {
 // A wait for new entries that is sent again misses none that came in between.
 func TestRetriedReadMissesNoEntry(t *testing.T) {
 	c := startCluster(t, 2)
-	near, reader, observer := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
-	near.want("1-0", "XADD", "s", "1", "f", "old")
+	local, reader, observer := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
+	local.want("1-0", "XADD", "s", "1", "f", "old")
 	reader.send("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
 	observer.awaitBlocked("1")
 	gate := make(chan struct{})
 	c.mu.Lock()
 	c.gate = gate
 	c.mu.Unlock()
-	near.want(":1", "CLIENT", "KILL", "TYPE", "normal") // This kills the forwarded session.
+	local.want(":1", "CLIENT", "KILL", "TYPE", "normal") // This kills the forwarded session.
 	<-gate
-	near.want("2-0", "XADD", "s", "2", "f", "new")
+	local.want("2-0", "XADD", "s", "2", "f", "new")
 	gate <- struct{}{}
 	reader.hears("[[s [[2-0 [f new]]]]]")
 }
@@ -191,31 +191,31 @@ func TestWatchOutlastsSelect(t *testing.T) {
 
 func TestScriptCacheAtAnyServer(t *testing.T) {
 	c := startCluster(t, 2)
-	near, far := c.dial(0, "default"), c.dial(1, "default")
+	local, remote := c.dial(0, "default"), c.dial(1, "default")
 	sum := fmt.Sprintf("%x", sha1.Sum([]byte("return(7)")))
-	for _, flusher := range []*client{near, far} {
-		far.want(":7", "EVAL", "return(7)", "0")
-		far.want("[:1]", "SCRIPT", "EXISTS", sum)
-		far.want(":7", "EVALSHA", sum, "0")
+	for _, flusher := range []*client{local, remote} {
+		remote.want(":7", "EVAL", "return(7)", "0")
+		remote.want("[:1]", "SCRIPT", "EXISTS", sum)
+		remote.want(":7", "EVALSHA", sum, "0")
 		flusher.want("+OK", "SCRIPT", "FLUSH")
-		for _, x := range []*client{near, far} {
+		for _, x := range []*client{local, remote} {
 			x.want("[:0]", "SCRIPT", "EXISTS", sum)
 			x.want("-NOSCRIPT No matching script. Please use EVAL.", "EVALSHA", sum, "0")
 		}
 	}
 
 	// Forwarded scripts displace none that was loaded.
-	loaded := far.do("SCRIPT", "LOAD", "return(8)")
+	loaded := remote.do("SCRIPT", "LOAD", "return(8)")
 	c.servers[1].FillScriptCache()
-	far.want(":9", "EVAL", "return(9)", "0")
-	far.want(":8", "EVALSHA", loaded, "0")
-	far.want("+OK", "SCRIPT", "FLUSH")
+	remote.want(":9", "EVAL", "return(9)", "0")
+	remote.want(":8", "EVALSHA", loaded, "0")
+	remote.want("+OK", "SCRIPT", "FLUSH")
 
 	// What SCRIPT EXISTS has confirmed runs although the primary has forgotten it.
-	far.want(":7", "EVAL", "return(7)", "0")
+	remote.want(":7", "EVAL", "return(7)", "0")
 	c.first.server.ForgetScripts()
-	far.want("[:1]", "SCRIPT", "EXISTS", sum)
-	far.want(":7", "EVALSHA", sum, "0")
+	remote.want("[:1]", "SCRIPT", "EXISTS", sum)
+	remote.want(":7", "EVALSHA", sum, "0")
 }
 
 // CLIENT REPLY holds for the commands that it is meant for, wherever they run.

@@ -37,7 +37,7 @@ type Master struct {
 	// Server is the process ID of the server at Addr.
 	Server string
 	// Absent is that of the elected server, if Addr stands in for one that still has its lease. A stand-in is not announced,
-	// because clients may be reconnecting, and ioredis gives up for good if an event interrupts that.
+	// because clients may be reconnecting, and ioredis gives up permanently if an event interrupts that.
 	Absent string
 }
 

@@ -100,7 +100,7 @@ type userStats struct {
 	offset   keyStats            // INFO shows keys plus offset.
 }
 
-// take moves the counts of a parallel turn to its user. ids are those of the commands that have run.
+// take moves the counts of a batchPart to its user. ids are those of the commands that have run.
 func (u *userStats) take(from *userStats, ids []int) {
 	for _, id := range ids {
 		u.here.commands[id].add(from.here.commands[id])

@@ -40,9 +40,9 @@ func ThreadsFor(procs int) Threads {
 // threads is the loop's state for them.
 type threads struct {
 	Threads
-	batch   []*conn  // These connections have input, and wait for the end of attend.
-	buffers [][]byte // Each thread that reads has one.
-	turns   []*turn  // The next batch reuses these.
+	batch   []*conn      // These connections have input, and wait for the end of attend.
+	buffers [][]byte     // Each thread that reads has one.
+	parts   []*batchPart // The next batch reuses these.
 	joined  sync.WaitGroup
 	wrote   bool // Threads have reported writes since the loop last waited.
 
@@ -58,8 +58,8 @@ func (t Threads) forBatch(items int) int {
 }
 
 // worthwhile reports whether there are threads, and at least so many items for them.
-func (t Threads) worthwhile(items, least int) bool {
-	return t.Count > 0 && (items >= least || t.Eager && items > 0)
+func (t Threads) worthwhile(items, minItems int) bool {
+	return t.Count > 0 && (items >= minItems || t.Eager && items > 0)
 }
 
 // shareOf returns the items of thread i of n.

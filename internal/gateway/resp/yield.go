@@ -16,7 +16,7 @@ const (
 	// yieldReadWait is the time that clients have to read their last replies.
 	yieldReadWait = 250 * time.Millisecond
 	// yieldEventWait is the time that Sentinels have to announce the new masters. The events must arrive while the
-	// connections are open, because ioredis gives up for good if one interrupts a reconnect.
+	// connections are open, because ioredis gives up permanently if one interrupts a reconnect.
 	yieldEventWait = 2 * announcePause
 	// yieldPoll is the pause between two looks at the clients.
 	yieldPoll = 10 * time.Millisecond

@@ -39,12 +39,12 @@ func (q *request) getAttributes() error {
 
 // writeParts writes the page of an object's parts that the request's headers ask for.
 func (q *request) writeParts(d *document, o object) {
-	number := func(header string, byDefault, most int64) int64 {
+	number := func(header string, byDefault, limit int64) int64 {
 		n, err := strconv.ParseUint(q.header.Get(header), 10, 31)
 		if err != nil {
 			return byDefault
 		}
-		return min(int64(n), most)
+		return min(int64(n), limit)
 	}
 	after, limit := number("X-Amz-Part-Number-Marker", 0, maxParts), number("X-Amz-Max-Parts", maxPage, maxPage)
 	last := min(after+limit, o.partCount())

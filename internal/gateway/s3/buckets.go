@@ -19,7 +19,7 @@ const (
 	maxBuckets   = 10_000
 )
 
-// ErrHasVersions is what Visit.Delete returns for a bucket with versions, which S3 clients neither list nor delete.
+// ErrHasVersions is what Handle.Delete returns for a bucket with versions, which S3 clients neither list nor delete.
 var ErrHasVersions = refuse(409, "BucketNotEmpty", `The bucket has versions, which would be deleted with it. "atoll versions" lists them.`)
 
 // ErrNameOfDatabases is what Backend.Create returns for a name that the user's numbered databases have.
@@ -170,7 +170,7 @@ func (q *request) deleteBucket() error {
 	}
 	q.committed, q.described = true, true
 	v, cleared := q.store.Versioning(), false
-	err := q.visit.Delete(q.withOrigin(), func() error {
+	err := q.handle.Delete(q.withOrigin(), func() error {
 		if err := q.requireEmpty(); err != nil || !v.ObjectLock || v.Medium != q.bucket.ID {
 			return err
 		}

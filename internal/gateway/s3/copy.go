@@ -54,15 +54,15 @@ func (q *request) openNamedSource(header string, want *span) (src source, err er
 	if denied != nil && !q.mayRead(b, objectScope, key) {
 		return src, denied
 	}
-	visit, shares := Visit{Files: q.store.Client, Leave: func(bool) {}}, b.ID == q.bucket.ID && b.Version == ""
+	handle, shares := Handle{Files: q.store.Client, Leave: func(bool) {}}, b.ID == q.bucket.ID && b.Version == ""
 	if !shares {
-		if visit, err = q.open(b, false); err != nil {
+		if handle, err = q.open(b, false); err != nil {
 			return src, err
 		}
 	}
-	if visit.Primary != nil {
-		src, err = q.openRemoteSource(visit.Primary, b, key, version, want)
-	} else if s := (store{visit.Files}); denied != nil && version != "" && s.versioned() { // A policy makes only the current version public.
+	if handle.Primary != nil {
+		src, err = q.openRemoteSource(handle.Primary, b, key, version, want)
+	} else if s := (store{handle.Files}); denied != nil && version != "" && s.versioned() { // A policy makes only the current version public.
 		err = denied
 	} else {
 		src, err = q.openLocalSource(s, key, version, want)
@@ -71,7 +71,7 @@ func (q *request) openNamedSource(header string, want *span) (src source, err er
 		err = invalidRequest("The source of a copy cannot be a delete marker.")
 	}
 	if err != nil {
-		visit.Leave(transient(err))
+		handle.Leave(transient(err))
 		return src, err
 	}
 	if denied != nil { // A policy makes an object public, but not its tags.
@@ -83,7 +83,7 @@ func (q *request) openNamedSource(header string, want *span) (src source, err er
 	closeObject := src.close
 	src.key, src.shares, src.close = key, shares, func(err error) {
 		closeObject(err)
-		visit.Leave(transient(err))
+		handle.Leave(transient(err))
 	}
 	if unmodified, err := checkRead(q.header, headerCopySource+"-", src.object); unmodified || err != nil {
 		src.close(nil)

@@ -108,7 +108,7 @@ func (q *request) allowOrigin() bool {
 	return false
 }
 
-// checkPreflight runs before the bucket is looked up, so that its answer does not tell whether that exists.
+// checkPreflight runs before the bucket is looked up, so that its answer does not reveal whether that exists.
 func checkPreflight(h http.Header) error {
 	if h.Get("Origin") == "" || h.Get("Access-Control-Request-Method") == "" {
 		return refuse(400, "BadRequest", "A preflight request needs the headers Origin and Access-Control-Request-Method.")

@@ -14,7 +14,7 @@ func (q *request) allowPresigned() {
 }
 
 // defaultPreflight answers a preflight that no rule allows. That of a form passes whatever the bucket, and so does not
-// tell whether that exists. A page can post a form without any preflight.
+// reveal whether that exists. A page can post a form without any preflight.
 func (q *request) defaultPreflight() error {
 	in, out := q.r.Header, q.w.Header()
 	method := in.Get("Access-Control-Request-Method")

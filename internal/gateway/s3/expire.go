@@ -11,8 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// clockDoubt is how long a reading of the clock is doubted.
-const clockDoubt = time.Hour
+// clockProbation is how long a reading of the clock counts as unverified.
+const clockProbation = time.Hour
 
 // Clock follows the rule of host.Overdue without a record of each object: a machine may start with any date, so
 // something is due only if a reading from at least an hour ago says so too. The zero value is ready.
@@ -23,10 +23,10 @@ type Clock struct {
 	now, recent, old time.Time
 }
 
-// Read takes a reading, whose monotonic part tells how old the others are.
+// Read takes a reading, whose monotonic part shows how old the others are.
 func (c *Clock) Read(now time.Time) {
 	c.now = now
-	if c.recent.IsZero() || now.Sub(c.recent) >= clockDoubt {
+	if c.recent.IsZero() || now.Sub(c.recent) >= clockProbation {
 		c.old, c.recent = c.recent, now
 	}
 }
@@ -45,15 +45,15 @@ func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (unfinis
 	if err != nil {
 		return false, err
 	}
-	visit, err := g.Backend.Open(ctx, nil, b, true)
+	handle, err := g.Backend.Open(ctx, nil, b, true)
 	if err != nil {
 		return false, err
 	}
-	defer func() { visit.Leave(transient(err)) }()
-	if visit.Primary != nil {
+	defer func() { handle.Leave(transient(err)) }()
+	if handle.Primary != nil {
 		return false, nil
 	}
-	s := store{visit.Files}
+	s := store{handle.Files}
 	err = s.eachUpload(func(id string, upload object) error {
 		due := b.Rules.abandonment(upload)
 		if upload.Label == "" { // A crash has interrupted its removal, unless it is being created.

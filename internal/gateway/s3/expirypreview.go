@@ -37,17 +37,17 @@ func (g *Gateway) PreviewLifecycle(ctx context.Context, b Bucket, text string) (
 	if !slices.ContainsFunc(next.Lifecycle, b.Rules.lacksExpiry) {
 		return out, nil
 	}
-	visit, err := g.Backend.Open(ctx, nil, b, true)
+	handle, err := g.Backend.Open(ctx, nil, b, true)
 	if err != nil {
 		return out, err
 	}
-	defer func() { visit.Leave(transient(err) || visit.Primary != nil) }()
-	if visit.Primary != nil {
+	defer func() { handle.Leave(transient(err) || handle.Primary != nil) }()
+	if handle.Primary != nil {
 		return out, fmt.Errorf("bucket %q has moved to another server: %w", b.Name, atoll.ErrUnavailable)
 	}
 	limited, cancel := context.WithTimeout(ctx, previewTime)
 	defer cancel()
-	p := &expiryPreview{store: store{visit.Files}, before: b.Rules, after: &next}
+	p := &expiryPreview{store: store{handle.Files}, before: b.Rules, after: &next}
 	if err = p.count(limited); err != nil && limited.Err() != nil && ctx.Err() == nil {
 		p.Partial, err = true, nil
 	}

@@ -15,7 +15,7 @@ func TestExpiryDoubtsTheClock(t *testing.T) {
 	_, err := s.putDir(uploadPath("u"), label{upload: "k"}, condition{})
 	no(t, err)
 	const ahead = 1000 * day
-	for _, readings := range [][]time.Duration{{ahead, ahead + time.Minute}, {0, ahead}, {ahead, ahead + clockDoubt, 0}} {
+	for _, readings := range [][]time.Duration{{ahead, ahead + time.Minute}, {0, ahead}, {ahead, ahead + clockProbation, 0}} {
 		var clock Clock
 		for _, after := range readings {
 			clock.Read(time.Now().Add(after))
@@ -42,7 +42,7 @@ func (l *lastRequest) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestEmptyChunkedBodyIsForwardedWhole(t *testing.T) {
 	r, primary := httptest.NewRequest("PUT", "/bucket/copy", strings.NewReader("")), &lastRequest{}
 	r.ContentLength = -1
-	q := &request{w: httptest.NewRecorder(), r: r, ctx: t.Context(), visit: Visit{Primary: primary}}
+	q := &request{w: httptest.NewRecorder(), r: r, ctx: t.Context(), handle: Handle{Primary: primary}}
 	q.body.init(q.w, r)
 	no(t, q.forward())
 	if expect := primary.Header.Get("Expect"); expect != "" || primary.ContentLength != 0 {

@@ -17,9 +17,9 @@ import (
 
 // form is a browser's upload. Its fields precede the file, and must fit into smallBuffer.
 type form struct {
-	boundary    string
-	fields      map[string]string // The names are in lower case.
-	least, most int64
+	boundary         string
+	fields           map[string]string // The names are in lower case.
+	minSize, maxSize int64
 }
 
 var errMalformedForm = refuse(400, "MalformedPOSTRequest", "The body is not multipart/form-data with a field \"file\" within its first %d bytes.", smallBuffer)
@@ -57,7 +57,7 @@ func (q *request) authenticateForm() error {
 	if err != nil {
 		return err
 	}
-	q.form, q.header = &form{boundary: parameters["boundary"], fields: fields, most: maxUpload}, http.Header{}
+	q.form, q.header = &form{boundary: parameters["boundary"], fields: fields, maxSize: maxUpload}, http.Header{}
 	for name, value := range fields {
 		q.header.Set(name, value)
 	}
@@ -170,12 +170,12 @@ func (f *form) checkCondition(c [3]string, covered map[string]bool) error {
 	name, isField := strings.CutPrefix(strings.ToLower(c[1]), "$")
 	switch operator := strings.ToLower(c[0]); {
 	case operator == "content-length-range":
-		least, badLeast := strconv.ParseUint(c[1], 10, 63)
-		most, badMost := strconv.ParseUint(c[2], 10, 63)
-		if badLeast != nil || badMost != nil {
+		minSize, badMin := strconv.ParseUint(c[1], 10, 63)
+		maxSize, badMax := strconv.ParseUint(c[2], 10, 63)
+		if badMin != nil || badMax != nil {
 			return errFormPolicy
 		}
-		f.least, f.most = max(f.least, int64(least)), min(f.most, int64(most))
+		f.minSize, f.maxSize = max(f.minSize, int64(minSize)), min(f.maxSize, int64(maxSize))
 		return nil
 	case !isField || operator != "eq" && operator != "starts-with":
 		return errFormPolicy
@@ -216,8 +216,8 @@ func (q *request) postObject() error {
 	if err != nil {
 		return err
 	}
-	content := newPayload(formFile{file}, -1, q.form.most)
-	content.least = q.form.least
+	content := newPayload(formFile{file}, -1, q.form.maxSize)
+	content.minSize = q.form.minSize
 	if err := q.expectDigests(content); err != nil {
 		return err
 	}

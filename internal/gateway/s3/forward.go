@@ -40,7 +40,7 @@ func (q *request) forward() error {
 			return err
 		}
 	}
-	err := q.askPrimary(q.r.Method == http.MethodGet && q.body.complete && q.visit.Replicas != nil)
+	err := q.askPrimary(q.r.Method == http.MethodGet && q.body.complete && q.handle.Replicas != nil)
 	if err == errNotFetched && q.body.rewind() {
 		return q.askPrimary(false)
 	}
@@ -70,7 +70,7 @@ func (q *request) askPrimary(takeLocations bool) error {
 	} else {
 		out.Header.Set("Expect", "100-continue") // The body stays unread, and the request can be retried, until a primary accepts it.
 	}
-	resp, err := q.visit.Primary.RoundTrip(out)
+	resp, err := q.handle.Primary.RoundTrip(out)
 	if err != nil {
 		mayHaveBody := func() bool { return q.body.passedOn() || q.form != nil && !q.body.rewind() }
 		q.committed = q.op.writes && connected.Load() && mayHaveBody()

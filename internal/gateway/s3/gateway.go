@@ -55,8 +55,8 @@ type Bucket struct {
 	Rules     *Rules // Rules is shared, and must not be changed.
 }
 
-// Visit is the use of a bucket by one request. It has either Files or Primary.
-type Visit struct {
+// Handle is the use of a bucket by one request. It has either Files or Primary.
+type Handle struct {
 	// Files is a client without the option Hold, which other requests may share.
 	Files *fs.Client
 	// Locator, unless nil, finds the blocks of Files for the forwarding server.
@@ -65,7 +65,7 @@ type Visit struct {
 	Primary http.RoundTripper
 	// Replicas, unless nil, reads at the locations that Primary gives.
 	Replicas *locate.Reader
-	// Leave ends the visit. stale says that the bucket may be elsewhere by now.
+	// Leave releases the handle. stale says that the bucket may be elsewhere by now.
 	Leave func(stale bool)
 	// AllowVersions must succeed before Files gets versioning. It is nil if Files cannot be changed.
 	AllowVersions func(ctx context.Context) error
@@ -89,7 +89,7 @@ type Backend interface {
 	// Configure changes a bucket's rules. When it returns, every server follows the new ones. An error of change calls it off.
 	Configure(ctx context.Context, b Bucket, change func(*Rules) error) error
 	// Open opens a bucket for a key's user, or for its owner if key is nil. ErrUnavailable asks for a retry.
-	Open(ctx context.Context, key *Key, b Bucket, write bool) (Visit, error)
+	Open(ctx context.Context, key *Key, b Bucket, write bool) (Handle, error)
 }
 
 // Options configure a Gateway.
@@ -161,7 +161,7 @@ func (q *request) serve() {
 		err = q.defaultPreflight()
 	}
 	if h := q.w.Header(); err == errAccessDenied && h.Get("Access-Control-Allow-Origin") == "" {
-		h.Del("Vary") // It would tell that the bucket exists.
+		h.Del("Vary") // It would reveal that the bucket exists.
 	}
 	if err != nil {
 		q.fail(err)
@@ -206,7 +206,7 @@ func (q *request) try() (err error) {
 	if err := q.authorizeWithACLs(); err != nil {
 		return err
 	}
-	if !q.op.opens && (q.bucket.Version == "" || q.op.scope == openScope) { // Only opening tells whether a version exists.
+	if !q.op.opens && (q.bucket.Version == "" || q.op.scope == openScope) { // Only opening shows whether a version exists.
 		return q.op.do(q)
 	}
 	if err := q.body.readAheadIfSmall(); err != nil {
@@ -217,14 +217,14 @@ func (q *request) try() (err error) {
 			return err
 		}
 	}
-	if q.visit, err = q.open(q.bucket, q.op.writes); err != nil {
+	if q.handle, err = q.open(q.bucket, q.op.writes); err != nil {
 		return err
 	}
-	defer func() { q.visit.Leave(transient(err)) }()
-	if q.visit.Primary != nil {
+	defer func() { q.handle.Leave(transient(err)) }()
+	if q.handle.Primary != nil {
 		return q.forward()
 	}
-	q.store = store{q.visit.Files}
+	q.store = store{q.handle.Files}
 	if err := cmp.Or(q.confirmEncryption(), q.reconcileLock()); err != nil {
 		return err
 	}
@@ -238,14 +238,14 @@ func (q *request) try() (err error) {
 	return err
 }
 
-func (q *request) open(b Bucket, write bool) (Visit, error) {
+func (q *request) open(b Bucket, write bool) (Handle, error) {
 	key := q.key
 	if key != nil && !q.mayUse(b, false) { // The bucket's policy has allowed the request.
 		key = nil
 	}
-	visit, err := q.Backend.Open(q.ctx, key, b, write)
+	handle, err := q.Backend.Open(q.ctx, key, b, write)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = errNoSuchBucket
 	}
-	return visit, err
+	return handle, err
 }

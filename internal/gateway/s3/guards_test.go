@@ -63,8 +63,8 @@ func (g *guarded) Configure(_ context.Context, _ Bucket, change func(*Rules) err
 	return change(&g.rules)
 }
 
-func (g *guarded) Open(context.Context, *Key, Bucket, bool) (Visit, error) {
-	return Visit{
+func (g *guarded) Open(context.Context, *Key, Bucket, bool) (Handle, error) {
+	return Handle{
 		Files: g.store.Client, Leave: func(bool) {}, AllowVersions: func(context.Context) error { return nil },
 		Delete: func(_ context.Context, check func() error) error { return check() },
 	}, nil

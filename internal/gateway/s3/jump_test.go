@@ -19,7 +19,7 @@ func TestExpiryLeavesOutAJump(t *testing.T) {
 	for i, after := range []time.Duration{5 * time.Hour, abandonAfter + day} {
 		c := Clock{Evidence: machine.Read()}
 		c.Read(c.Evidence.Now.Add(after))
-		c.Read(c.Evidence.Now.Add(after + clockDoubt))
+		c.Read(c.Evidence.Now.Add(after + clockProbation))
 		_, err := g.Expire(t.Context(), "", c)
 		no(t, err)
 		uploads, err := s.firstUploads(listing{limit: maxPage}, "")

@@ -34,8 +34,8 @@ type elsewhere struct {
 	primary *httptest.Server
 }
 
-func (e elsewhere) Open(context.Context, *Key, Bucket, bool) (Visit, error) {
-	return Visit{Primary: e, Leave: func(bool) {}}, nil
+func (e elsewhere) Open(context.Context, *Key, Bucket, bool) (Handle, error) {
+	return Handle{Primary: e, Leave: func(bool) {}}, nil
 }
 
 func (e elsewhere) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -22,7 +22,7 @@ var errGatewayLeft = refuse(400, "RequestTimeout", "The gateway takes no more da
 // firstPiece returns a refusal unless the primary should answer with locations. The next piece begins with a page.
 func (q *request) firstPiece(content fileReader) locate.Piece {
 	offered := q.peer && q.r.Header.Get(headerLocate) == locate.ALPN
-	if !offered || q.visit.Locator == nil || content.size < int64(q.MinReplicaRead) {
+	if !offered || q.handle.Locator == nil || content.size < int64(q.MinReplicaRead) {
 		return locate.Piece{}
 	}
 	return q.locatePiece(q.ctx, content.part(0, q.pieceBytes()-int(content.off%atoll.BlockSize)))
@@ -36,7 +36,7 @@ func (f fileReader) part(off int64, size int) *fileReader {
 }
 
 func (q *request) locatePiece(ctx context.Context, part *fileReader) locate.Piece {
-	p := q.store.Locate(ctx, part.of.Ino, locate.Request{Off: part.off, Size: int(part.size), Flags: locate.KeepAtime}, q.visit.Locator)
+	p := q.store.Locate(ctx, part.of.Ino, locate.Request{Off: part.off, Size: int(part.size), Flags: locate.KeepAtime}, q.handle.Locator)
 	if int64(p.Size) != part.size || q.store.unchanged(part.of) != nil {
 		return locate.Piece{}
 	}

@@ -55,7 +55,7 @@ func (q *request) reconcileLock() (err error) {
 		q.bucket.Rules = now.Rules
 	}
 	switch {
-	case own == q.bucket.Rules.ObjectLock || q.visit.AllowVersions == nil:
+	case own == q.bucket.Rules.ObjectLock || q.handle.AllowVersions == nil:
 	case own:
 		err = q.setLockFlag(q.withOrigin(), true)
 	default:
@@ -158,7 +158,7 @@ func (q *request) putLockConfiguration() error {
 	if before.State != fs.VersioningEnabled {
 		return errLockState
 	}
-	if q.visit.AllowVersions == nil {
+	if q.handle.AllowVersions == nil {
 		return fs.ErrReadOnly
 	}
 	if !q.bucket.Rules.ObjectLock {

@@ -12,7 +12,7 @@ type scope int
 const (
 	serviceScope scope = iota // The operation needs no existing bucket.
 	openScope                 // Anyone may ask.
-	presentScope              // The operation tells only that the bucket is there.
+	presentScope              // The operation reveals only that the bucket is there.
 	listScope                 // The operation shows the keys below the parameter prefix.
 	objectScope
 	batchScope // The operation checks each key itself.
@@ -157,7 +157,7 @@ func operationFor(r route) *operation {
 		return onRecord("DeleteBucketPolicy", rulesScope, clearRules(func(r *Rules) { r.setPolicy("", nil) }))
 	case route{get, false, "lifecycle"}:
 		return onRecord("GetBucketLifecycle", rulesScope, (*request).getLifecycle)
-	case route{put, false, "lifecycle"}: // The primary applies new rules at once.
+	case route{put, false, "lifecycle"}: // The primary applies new rules immediately.
 		return onFiles("PutBucketLifecycle", rulesScope, (*request).putLifecycle)
 	case route{del, false, "lifecycle"}:
 		return onRecord("DeleteBucketLifecycle", rulesScope, clearRules(func(r *Rules) { r.Lifecycle = nil }))

@@ -19,10 +19,10 @@ const parallelHashing = 256 << 10
 // payload is content on its way in, with all that the client has claimed about it.
 type payload struct {
 	io.Reader
-	size        int64 // size is negative if it is unknown.
-	least, most int64
-	chunks      *chunkReader
-	got         int64
+	size             int64 // size is negative if it is unknown.
+	minSize, maxSize int64
+	chunks           *chunkReader
+	got              int64
 
 	md5, sha256, sum    hash.Hash // The last two may be nil.
 	wantMD5, wantSHA256 string    // These are raw bytes, or empty.
@@ -30,8 +30,8 @@ type payload struct {
 	trailer             string    // trailer names the line after the chunks that has the value.
 }
 
-func newPayload(r io.Reader, size, most int64) *payload {
-	return &payload{Reader: r, size: size, most: most, md5: md5.New()}
+func newPayload(r io.Reader, size, maxSize int64) *payload {
+	return &payload{Reader: r, size: size, maxSize: maxSize, md5: md5.New()}
 }
 
 // compute has the payload get a checksum, unless a is empty.
@@ -47,8 +47,8 @@ func (p *payload) compute(a algorithm) error {
 }
 
 // openPayload prepares to read a body of at most the given size.
-func (q *request) openPayload(most int64) (*payload, error) {
-	p := newPayload(q.body.open(), q.r.ContentLength, most)
+func (q *request) openPayload(maxSize int64) (*payload, error) {
+	p := newPayload(q.body.open(), q.r.ContentLength, maxSize)
 	switch mode := q.header.Get(headerPayload); mode {
 	case "", unsignedPayload:
 	case signedChunks, signedChunksTrailer, unsignedChunksTrailer:
@@ -72,13 +72,13 @@ func (q *request) openPayload(most int64) (*payload, error) {
 		}
 		p.sha256, p.wantSHA256 = sha256.New(), string(raw)
 	}
-	if p.size > most {
+	if p.size > maxSize {
 		return nil, errTooLarge
 	}
 	return p, q.expectDigests(p)
 }
 
-// expectDigests tells a payload the MD5 and the checksum that the request states.
+// expectDigests gives a payload the MD5 and the checksum that the request states.
 func (q *request) expectDigests(p *payload) error {
 	if values := q.header.Values("Content-Md5"); len(values) > 0 {
 		raw, err := base64.StdEncoding.DecodeString(values[0])
@@ -115,7 +115,7 @@ func (p *payload) consume(buf []byte, write func(piece []byte, off int64) error)
 		switch {
 		case err != nil && err != io.EOF:
 			return err
-		case p.got+int64(n) > p.most:
+		case p.got+int64(n) > p.maxSize:
 			return errTooLarge
 		case p.size >= 0 && p.got+int64(n) > p.size:
 			return errIncompleteBody
@@ -152,7 +152,7 @@ func (p *payload) verify() error {
 	switch {
 	case p.size >= 0 && p.got != p.size:
 		return errIncompleteBody
-	case p.got < p.least:
+	case p.got < p.minSize:
 		return refuse(400, "EntityTooSmall", "The upload is below the smallest allowed size.")
 	case p.sha256 != nil && string(p.sha256.Sum(nil)) != p.wantSHA256:
 		return refuse(400, "XAmzContentSHA256Mismatch", "The body does not match x-amz-content-sha256.")

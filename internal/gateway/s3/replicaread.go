@@ -57,10 +57,10 @@ func (q *request) relayLocated(resp *http.Response) error {
 		}
 	}
 	more := int64(first.Size) < size
-	if more && q.visit.Replicas.Connect(q.ctx) != nil {
+	if more && q.handle.Replicas.Connect(q.ctx) != nil {
 		return errNotFetched
 	}
-	if g.buffers == nil || !q.visit.Replicas.Fetch(q.ctx, first, g.buffers[0]) {
+	if g.buffers == nil || !q.handle.Replicas.Fetch(q.ctx, first, g.buffers[0]) {
 		return errNotFetched
 	}
 	resp.Header.Set("Content-Length", strconv.FormatInt(size, 10))
@@ -137,7 +137,7 @@ func (g *locatedGet) sendFromReplicas() error {
 
 // fetch returns the bytes of a request, which lie in buf, or nil.
 func (g *locatedGet) fetch(ctx context.Context, r locate.Request, buf []byte) []byte {
-	p, ok := g.q.visit.Replicas.Read(ctx, r, buf)
+	p, ok := g.q.handle.Replicas.Read(ctx, r, buf)
 	if !ok || p.Size != r.Size {
 		return nil
 	}
@@ -148,7 +148,7 @@ func (g *locatedGet) fetch(ctx context.Context, r locate.Request, buf []byte) []
 func (g *locatedGet) sendFromPrimary(size int64) error {
 	q, buf := g.q, g.buffers[0]
 	g.flush()
-	err := q.visit.Replicas.Forward(q.ctx, g.handle, g.off, int(size))
+	err := q.handle.Replicas.Forward(q.ctx, g.handle, g.off, int(size))
 	for end := g.off + size; err == nil && g.off < end; {
 		var n int
 		n, err = g.Read(buf[:min(int64(len(buf)), end-g.off)])

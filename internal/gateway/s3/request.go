@@ -42,7 +42,7 @@ type request struct {
 
 	// Each try sets these fields.
 	bucket     Bucket
-	visit      Visit
+	handle     Handle
 	store      store
 	unreadable error // unreadable is the refusal for a client that may list the object but not read it.
 
@@ -198,8 +198,8 @@ func (b Bucket) address() string {
 	return b.Name
 }
 
-// number returns a parameter that is not negative, or byDefault. A larger one than most counts as most.
-func (q *request) number(name string, byDefault, most int) (int, error) {
+// number returns a parameter that is not negative, or byDefault. A larger one than limit counts as limit.
+func (q *request) number(name string, byDefault, limit int) (int, error) {
 	if q.query.Get(name) == "" {
 		return byDefault, nil
 	}
@@ -207,7 +207,7 @@ func (q *request) number(name string, byDefault, most int) (int, error) {
 	if err != nil || n < 0 {
 		return 0, invalidArgument("%s must be a number from 0 to 2147483647.", name)
 	}
-	return min(int(n), most), nil
+	return min(int(n), limit), nil
 }
 
 // begin sends the status and the headers. Some clients compare the spelling of ETag and of metadata with Amazon's.

@@ -152,7 +152,7 @@ func (s *signer) verify(text, signature string) bool {
 }
 
 // verifyRequest checks a request's signature. The path may have been signed as it was sent, or encoded
-// canonically, which survives a proxy that encodes it anew. Both forms decode to the same key.
+// canonically, which survives a proxy that re-encodes it. Both forms decode to the same key.
 func (s *signer) verifyRequest(a authorization, r *http.Request, query url.Values, payload string) bool {
 	rest := "\n" + canonicalQuery(query) + "\n" + canonicalHeaders(r, query, a.headers) + "\n" + strings.Join(a.headers, ";") + "\n" + payload
 	for _, path := range []string{escape(r.URL.Path, true), r.URL.EscapedPath()} {

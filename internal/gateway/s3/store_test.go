@@ -66,8 +66,8 @@ func (s store) listAll(t *testing.T, l listing) (all []string) {
 
 func TestListingsFollowASortedModel(t *testing.T) {
 	s, model, random := newStore(t), map[string]bool{}, rand.New(rand.NewPCG(1, 2))
-	text := func(most int) (out string) {
-		for range random.IntN(most + 1) {
+	text := func(limit int) (out string) {
+		for range random.IntN(limit + 1) {
 			out += []string{"a", "b", ".", "-", "0", "/", "/", "é"}[random.IntN(8)]
 		}
 		return out
@@ -125,8 +125,8 @@ func (b *oneBucket) Find(context.Context, string) (Bucket, error) {
 	return Bucket{Rules: &b.rules}, nil
 }
 
-func (b *oneBucket) Open(context.Context, *Key, Bucket, bool) (Visit, error) {
-	return Visit{Files: b.store.Client, Leave: func(bool) {}}, nil
+func (b *oneBucket) Open(context.Context, *Key, Bucket, bool) (Handle, error) {
+	return Handle{Files: b.store.Client, Leave: func(bool) {}}, nil
 }
 
 func TestExpiry(t *testing.T) {
@@ -146,7 +146,7 @@ func TestExpiry(t *testing.T) {
 	}{{day - time.Minute, 2, 2}, {2*day - time.Minute, 2, -1}, {3*day + time.Minute, 1, 1}, {abandonAfter + time.Minute, 1, 0}} {
 		var clock Clock
 		clock.Read(time.Now().Add(step.after))
-		clock.Read(time.Now().Add(step.after + clockDoubt))
+		clock.Read(time.Now().Add(step.after + clockProbation))
 		unfinished, err := g.Expire(t.Context(), "", clock)
 		no(t, err)
 		uploads, err := s.firstUploads(listing{limit: maxPage}, "")

@@ -22,9 +22,9 @@ type tagging struct {
 }
 
 // checkTags validates tags and sorts them.
-func checkTags(tags []pair, most int) error {
-	if len(tags) > most {
-		return refuse(400, "InvalidTag", "There can be at most %d tags.", most)
+func checkTags(tags []pair, limit int) error {
+	if len(tags) > limit {
+		return refuse(400, "InvalidTag", "There can be at most %d tags.", limit)
 	}
 	slices.SortFunc(tags, func(a, b pair) int { return strings.Compare(a.Key, b.Key) })
 	for i, t := range tags {
@@ -55,12 +55,12 @@ func parseTagHeader(header string) (tags []pair, err error) {
 	return tags, checkTags(tags, maxObjectTags)
 }
 
-func (q *request) readTags(most int) ([]pair, error) {
+func (q *request) readTags(limit int) ([]pair, error) {
 	var t tagging
 	if err := q.readXML(&t, maxRulesBody); err != nil {
 		return nil, err
 	}
-	return t.Tags, checkTags(t.Tags, most)
+	return t.Tags, checkTags(t.Tags, limit)
 }
 
 func (q *request) replyTags(tags []pair) error {

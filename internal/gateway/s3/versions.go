@@ -158,7 +158,7 @@ func (s store) putVersion(ctx context.Context, ino uint64, p path, l label, lock
 	return s.synced(o.Object, err)
 }
 
-// deleteVersion deletes one version for good, and prunes the key's directories. It does not sync.
+// deleteVersion deletes one version permanently, and prunes the key's directories. It does not sync.
 func (s store) deleteVersion(ctx context.Context, p path, selector uint64, t fs.KeyTarget) (o object, err error) {
 	err = s.atKey(p, func() (err error) {
 		o.Object, err = s.DeleteVersion(ctx, selector, t)
@@ -209,10 +209,10 @@ func (q *request) putVersioning() error {
 
 // setVersioning changes the configuration in the file system, once the bucket's record states the format that this needs.
 func (q *request) setVersioning(edit func(*fs.Versioning)) error {
-	if q.visit.AllowVersions == nil {
+	if q.handle.AllowVersions == nil {
 		return fs.ErrReadOnly
 	}
-	err := q.visit.AllowVersions(q.ctx)
+	err := q.handle.AllowVersions(q.ctx)
 	if err == nil {
 		err = q.store.SetVersioning(edit)
 	}

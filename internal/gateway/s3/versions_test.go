@@ -299,13 +299,13 @@ func TestVersionPageCostsTheSame(t *testing.T) {
 						g.change(204, "DELETE", c.key(stored), "")
 					}
 				}
-				least := int64(math.MaxInt64)
+				fewest := int64(math.MaxInt64)
 				for range 5 { // The first reads the inodes, and background work counts too.
 					before := g.store.IndexSteps()
 					g.want(200, "<IsTruncated>true<", requestOf("alice", "GET", "/alice?versions&max-keys=20"+c.query, ""))
-					least = min(least, g.store.IndexSteps()-before)
+					fewest = min(fewest, g.store.IndexSteps()-before)
 				}
-				return least
+				return fewest
 			}
 			small, large := steps(few), steps(many)
 			t.Logf("a page takes %d steps after %d puts, and %d after %d", small, few, large, many)

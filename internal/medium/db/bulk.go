@@ -392,7 +392,7 @@ func (b *Bulk) freeMemory(n int64) (err error) {
 		case b.rows.hasSample(limit):
 			err = b.pass(b.rows.divide(limit))
 		case held > 0 && held+n > limit-limit/5 && rows >= b.elements.bytes:
-			err = b.pass(b.rows.takeTurn())
+			err = b.pass(b.rows.nextRun())
 		case held > 0 && held+n > limit-limit/5:
 			err = b.passElements()
 		case b.inWriter == 0 || held+b.inWriter+n <= limit:

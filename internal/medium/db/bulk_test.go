@@ -255,7 +255,7 @@ func TestBulkInRanges(t *testing.T) {
 func TestBulkRefusesDuplicates(t *testing.T) {
 	long := strings.Repeat("n", 6000)
 	one := func(name string, kind db.Kind) []bulkKey { return []bulkKey{{name, kind, farAway, []string{"v"}}} }
-	apart := func(first string) []string { // The two duplicates land in different runs.
+	apart := func(first string) []string { // The two duplicates end up in different runs.
 		return slices.Concat([]string{first}, awkwardNames(rand.New(rand.NewPCG(1, 1)), 900, long), []string{first})
 	}
 	for name, c := range map[string]struct {

@@ -17,7 +17,7 @@ type rowRuns struct {
 	others  *run     // others has the expiries and reserved names.
 	bounds  [][]byte // bounds holds the key space and name at which the second and later ranges begin.
 	divided bool
-	turn    int
+	current int
 }
 
 const (
@@ -69,8 +69,8 @@ func (r *rowRuns) divide(memory int64) *run {
 	return first
 }
 
-// takeTurn returns the run that is to be written next. It may be empty.
-func (r *rowRuns) takeTurn() *run {
-	r.turn = (r.turn + 1) % len(r.all)
-	return r.all[r.turn]
+// nextRun returns the run that is to be written next. It may be empty.
+func (r *rowRuns) nextRun() *run {
+	r.current = (r.current + 1) % len(r.all)
+	return r.all[r.current]
 }

@@ -88,7 +88,7 @@ func (all *gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 }
 
 // skippingGaps returns a function like next, which also records and skips the gaps between the rows of a forward walk up
-// to hi. The row after a gap comes from the shelf if it can, since a seek visits every level of the index.
+// to hi. The row after a gap comes from the record cache if it can, since a seek visits every level of the index.
 func (it *iter) skippingGaps(hi []byte) (next func() bool) {
 	tx := it.tx
 	if it.back || tx.gaps.of == nil {

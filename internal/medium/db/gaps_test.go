@@ -123,7 +123,7 @@ func TestNamesBesideGaps(t *testing.T) {
 			t.Fatalf("%q, want %q", got, want)
 		}
 	}
-	mostGaps := 0
+	maxSeen := 0
 	for range 1000 {
 		before := maps.Clone(model)
 		err := tx.Whole(func() error {
@@ -144,9 +144,9 @@ func TestNamesBesideGaps(t *testing.T) {
 		}
 		tx.Unit()
 		compare()
-		mostGaps = max(mostGaps, tx.gaps.count)
+		maxSeen = max(maxSeen, tx.gaps.count)
 	}
-	if mostGaps < 20 {
-		t.Errorf("there were only %d gaps", mostGaps)
+	if maxSeen < 20 {
+		t.Errorf("there were only %d gaps", maxSeen)
 	}
 }

@@ -1,12 +1,12 @@
 package db
 
-// A lookup on a large shelf misses the processor's caches twice, for the slot and for the record. Loads that
+// A lookup on a large record cache misses the processor's caches twice, for the slot and for the record. Loads that
 // do not depend on each other wait side by side, so the misses of several keys cost little more than those of one.
 
 const (
 	// PrefetchKeys is how many keys Prefetch takes at most.
 	PrefetchKeys = 32
-	// prefetchChunks is the size from which a shelf is unlikely to stay in the processor's caches.
+	// prefetchChunks is the size from which a record cache is unlikely to stay in the processor's caches.
 	prefetchChunks = (4 << 20) / shelfChunk
 	cacheLine      = 64
 )

@@ -65,7 +65,7 @@ func (tx *Tx) ApplyLarge() {
 	}
 }
 
-// MayStall reports whether there are changes that the index might not take at once. Snapshot and Reader would wait for
+// MayStall reports whether there are changes that the index might not take immediately. Snapshot and Reader would wait for
 // that, so a caller that cannot wait needs a scheduler for them.
 func (tx *Tx) MayStall() bool {
 	return len(tx.dirty) > 0 && (tx.db.index.MayStall() || tx.db.committingFor() > stalledCommit)

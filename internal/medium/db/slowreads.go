@@ -102,14 +102,14 @@ func (it *iter) move() {
 // ends early does at most twice its work. A larger record is not copied.
 func (it *iter) readAhead() {
 	a := &it.ahead
-	room := min(a.walked, maxWalkAhead)
-	if cap(a.bytes) < room {
-		a.bytes = make([]byte, 0, room)
+	budget := min(a.walked, maxWalkAhead)
+	if cap(a.bytes) < budget {
+		a.bytes = make([]byte, 0, budget)
 	}
 	a.records, a.first, a.bytes = a.records[:0], 0, a.bytes[:0]
 	for it.move(); it.on; it.move() {
 		key, val := it.p.Key(), it.p.Value()
-		if room -= len(key) + len(val) + aheadCost; room < 0 || it.p.Error() != nil {
+		if budget -= len(key) + len(val) + aheadCost; budget < 0 || it.p.Error() != nil {
 			return
 		}
 		from := len(a.bytes)

@@ -63,9 +63,9 @@ func (f *FS) keepLateStart(b *batch) {
 	}
 }
 
-// settleWrites has mounts hand over what they have reported as written, which a file could not take once it
+// drainWrites has mounts hand over what they have reported as written, which a file could not take once it
 // predates versioning. They get no new write leases until resume.
-func (f *FS) settleWrites() (resume func(), err error) {
+func (f *FS) drainWrites() (resume func(), err error) {
 	resume, err = f.suspendWriteLeases(f.open)
 	return resume, errors.Join(err, f.Sync(f.open))
 }

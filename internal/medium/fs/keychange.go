@@ -124,7 +124,7 @@ func (c *Client) PutVersion(ctx context.Context, ino uint64, label string, lock 
 			}
 			kept = &p
 		}
-		k.makeRoom(null)
+		k.vacatePath(null)
 		lock.since = k.f.opts.Clock.Now().UnixNano()
 		v := Version{Sequence: k.add(k.suspended()), Lock: lock}
 		if in != nil {
@@ -196,7 +196,7 @@ func (c *Client) PutMarker(ctx context.Context, t KeyTarget) (o Object, err erro
 		if k.current == nil && !paid {
 			return errUnpaid
 		}
-		k.makeRoom(null)
+		k.vacatePath(null)
 		marker := k.newFile(latest)
 		marker.rec.Version = Version{Sequence: k.add(k.suspended()), Marker: true}
 		k.keep(marker)
@@ -214,7 +214,7 @@ func (c *Client) PutMarker(ctx context.Context, t KeyTarget) (o Object, err erro
 	return o, err
 }
 
-// DeleteVersion deletes a version for good, unless it is locked, and returns it. If it was the latest, the next takes
+// DeleteVersion deletes a version permanently, unless it is locked, and returns it. If it was the latest, the next takes
 // its place. The zero Object stands for a version that does not exist. Allow gets the version.
 func (c *Client) DeleteVersion(ctx context.Context, selector uint64, t KeyTarget) (o Object, err error) {
 	defer c.f.did(opRemove, time.Now())
@@ -476,7 +476,7 @@ func (k *keyChange) checkKeeping() error {
 	return err
 }
 
-// checkReplacing returns nil if makeRoom may run.
+// checkReplacing returns nil if vacatePath may run.
 func (k *keyChange) checkReplacing(null *inode) error {
 	if !k.suspended() {
 		return k.checkKeeping()
@@ -505,7 +505,7 @@ func (k *keyView) nextSequence() uint64 {
 	return max(k.rec.last, uint64(max(time.Now().UnixNano(), NullVersion))) + 1 + rand.Uint64N(1<<20)
 }
 
-// plan lets the version that follows makeRoom get a sequence number, unless that is 0.
+// plan lets the version that follows vacatePath get a sequence number, unless that is 0.
 func (k *keyChange) plan(sequence uint64) error {
 	if k.planned = sequence; sequence == 0 {
 		return nil
@@ -552,8 +552,8 @@ func (k *keyChange) adopt() {
 	k.change.Ino = in.ino
 }
 
-// makeRoom begins the batch, and frees the path for a new version. null is what loadReplaced has returned.
-func (k *keyChange) makeRoom(null *inode) {
+// vacatePath begins the batch, and frees the path for a new version. null is what loadReplaced has returned.
+func (k *keyChange) vacatePath(null *inode) {
 	k.begin()
 	null = k.choose(NullVersion, null)
 	if k.adopt(); null != nil && k.suspended() {

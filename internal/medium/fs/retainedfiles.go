@@ -3,7 +3,7 @@ package fs
 import "cmp"
 
 // forbidUnretained returns ErrPerm for a new file in a locked directory of a bucket that has a default retention. The
-// owner relies on every new object being locked, but nothing tells when a mount's file is complete and could become a version.
+// owner relies on every new object being locked, but nothing signals when a mount's file is complete and could become a version.
 func (f *FS) forbidUnretained(dir *inode, mode uint32) error {
 	if mode&typeMask != modeReg {
 		return nil

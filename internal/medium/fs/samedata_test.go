@@ -25,11 +25,11 @@ func TestSameDataReadsOnlyChanges(t *testing.T) {
 		}
 		f, now := attach(v.Volume)
 		defer func() { no(t, f.Close(ctx)) }()
-		const far, size = 1 << 30, 1<<30 + 3
+		const distant, size = 1 << 30, 1<<30 + 3
 		file, err := now.Make(Root, "f", Make{Mode: modeReg | 0o644})
 		no(t, err)
 		no(t, now.Write(ctx, file.Ino, bytes.Repeat([]byte("x"), 2<<20), 0, false))
-		no(t, now.Write(ctx, file.Ino, []byte("end"), far, false))
+		no(t, now.Write(ctx, file.Ino, []byte("end"), distant, false))
 		no(t, f.Freeze(ctx, func(ctx context.Context) error {
 			_, err := v.Backup(ctx, volume.BackupOptions{})
 			return err
@@ -57,14 +57,14 @@ func TestSameDataReadsOnlyChanges(t *testing.T) {
 		}{
 			{"", 0, true, 0},
 			{"x", 1<<20 + 5000, true, 1},
-			{"\x00", far / 2, true, 1},
-			{"y", far + 2, false, 2},
-			{"y", far / 2, false, 1},
+			{"\x00", distant / 2, true, 1},
+			{"y", distant + 2, false, 2},
+			{"y", distant / 2, false, 1},
 			{"y", 0, false, 1},
 		} {
 			no(t, now.Write(ctx, file.Ino, []byte(step.data), step.off, false))
-			for i, settle := range []func(context.Context) error{func(context.Context) error { return nil }, f.Sync} {
-				no(t, settle(ctx))
+			for i, flush := range []func(context.Context) error{func(context.Context) error { return nil }, f.Sync} {
+				no(t, flush(ctx))
 				if same, read := compare(); same != step.same || read != step.pages*pageSize {
 					t.Errorf("%q at %d, %d syncs: same %t after %d bytes", step.data, step.off, i, same, read)
 				}

@@ -159,26 +159,26 @@ func (c *Client) Suspend() {
 	s.recall.Store(nil)
 }
 
-// Park hands the session of a suspended, idle client to the file system. untold lists the changes that its
+// Park hands the session of a suspended, idle client to the file system. unnotified lists the changes that its
 // kernel has not received yet. Park returns the number that Resume needs. After an error, close the client.
-func (c *Client) Park(untold []Change) (id uint64, err error) {
+func (c *Client) Park(unnotified []Change) (id uint64, err error) {
 	c.unregister()
-	return c.park(untold)
+	return c.park(unnotified)
 }
 
 // ParkRecoverable is Park for a client that has just synced. If it has no lease and keeps a journal, it stays
 // recoverable, in case a crash loses the parked session. from is then the checkpoint of its empty journal.
-func (c *Client) ParkRecoverable(untold []Change) (id uint64, from Checkpoint, err error) {
+func (c *Client) ParkRecoverable(unnotified []Change) (id uint64, from Checkpoint, err error) {
 	locks := c.heldLocks(&c.f.locks)
 	if !c.sharesJournal() || !c.Recoverable() || len(locks) > maxCheckpointLocks {
-		id, err = c.Park(untold)
+		id, err = c.Park(unnotified)
 		return id, Checkpoint{}, err
 	}
-	id, err = c.park(untold)
+	id, err = c.park(unnotified)
 	return id, Checkpoint{Session: c.id, Token: c.session.token.Load(), Locks: locks}, err
 }
 
-func (c *Client) park(untold []Change) (id uint64, err error) {
+func (c *Client) park(unnotified []Change) (id uint64, err error) {
 	f, s := c.f, c.session
 	f.users.Add(1) // This avoids enter, which may wait for the medium's lease.
 	defer f.exit()
@@ -190,7 +190,7 @@ func (c *Client) park(untold []Change) (id uint64, err error) {
 	}
 	f.locks.mu.Lock()
 	defer f.locks.mu.Unlock()
-	for _, ch := range untold {
+	for _, ch := range unnotified {
 		s.keep(ch)
 	}
 	same := len(slices.DeleteFunc(f.parked(), func(o *Client) bool { return o.session.owner != s.owner }))

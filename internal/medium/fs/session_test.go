@@ -122,13 +122,13 @@ func TestSessionOutlivesClose(t *testing.T) {
 func TestSessionOfAnotherState(t *testing.T) {
 	r, o := newReopened(t), mountOptions()
 	for what, next := range map[string]func(){
-		"an owner in between": func() { no(t, r.Close(t.Context())); r.openAsRelease(); r.open(Options{Medium: 7, Epoch: 3}) },
-		"a rebuilt head":      func() { r.reopen(Options{Medium: 7, Epoch: 1025}) },
-		"a head rebuilt anew": func() { r.reopen(Options{Medium: 7, Epoch: 5000, KeptSince: 1026}) },
-		"a clone":             func() { r.reopen(Options{Medium: 8, Epoch: 2}) },
-		"a restore":           func() { r.reopen(Options{Medium: 7, Epoch: 2, Restored: true}) },
-		"a crash":             func() { r.Abort(); r.open(Options{Medium: 7, Epoch: 2}) },
-		"a long time":         func() { r.expireSessions(time.Now().Add(3 * MaxPause)) },
+		"a primary in between": func() { no(t, r.Close(t.Context())); r.openAsRelease(); r.open(Options{Medium: 7, Epoch: 3}) },
+		"a rebuilt head":       func() { r.reopen(Options{Medium: 7, Epoch: 1025}) },
+		"a head rebuilt again": func() { r.reopen(Options{Medium: 7, Epoch: 5000, KeptSince: 1026}) },
+		"a clone":              func() { r.reopen(Options{Medium: 8, Epoch: 2}) },
+		"a restore":            func() { r.reopen(Options{Medium: 7, Epoch: 2, Restored: true}) },
+		"a crash":              func() { r.Abort(); r.open(Options{Medium: 7, Epoch: 2}) },
+		"a long time":          func() { r.expireSessions(time.Now().Add(3 * MaxPause)) },
 	} {
 		r.reopen(Options{Medium: 7, Epoch: 1})
 		c := r.Attach(o)

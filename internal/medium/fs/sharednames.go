@@ -67,7 +67,7 @@ func (c *Client) othersChanging() bool {
 }
 
 // join notifies a session that another client is about to change or lock something. That client counts as changing
-// meanwhile, so the session cannot become alone and be joined anew before this call has set the state.
+// meanwhile, so the session cannot become alone and be joined again before this call has set the state.
 func (c *Client) join() error {
 	company := &c.session.company
 	c.session.loneChanges.Store(0)

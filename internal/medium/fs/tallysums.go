@@ -21,7 +21,7 @@ type sums struct {
 	due map[uint64]bool
 }
 
-// noteSum is told by the merger how many operands it has summed for a directory or user.
+// noteSum learns from the merger how many operands it has summed for a directory or user.
 func (ix *index) noteSum(id uint64, operands int) {
 	ix.steps.Add(int64(operands))
 	if s := &ix.sums; operands > maxOperands {

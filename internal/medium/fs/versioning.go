@@ -46,7 +46,7 @@ type history struct {
 }
 
 // ErrVersioningState refuses a configuration that would end versioning or Object Lock, or have Object Lock without new versions.
-var ErrVersioningState = fmt.Errorf("a bucket has Object Lock only while versioning is enabled, and keeps it for good: %w", atoll.ErrInvalid)
+var ErrVersioningState = fmt.Errorf("a bucket has Object Lock only while versioning is enabled, and keeps it permanently: %w", atoll.ErrInvalid)
 
 // Versioning returns the bucket's configuration. It reads only memory.
 func (c *Client) Versioning() Versioning {
@@ -69,7 +69,7 @@ func (c *Client) SetVersioning(edit func(*Versioning)) error {
 		return err
 	}
 	if c.Versioning().State != VersioningEnabled {
-		resume, err := f.settleWrites()
+		resume, err := f.drainWrites()
 		defer resume()
 		if err != nil {
 			return err

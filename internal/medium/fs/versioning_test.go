@@ -342,15 +342,15 @@ func TestPageOfVersionsCostsTheSame(t *testing.T) {
 			no(t, err)
 			sequences = append(sequences, o.Sequence)
 		}
-		least := int64(1 << 62)
+		fewest := int64(1 << 62)
 		for range 5 { // The first reads the inodes, and background work counts too.
 			before := u.f.index.steps.Load()
 			if page, err := u.Versions("k", sequences[versions/2], 20); err != nil || len(page) != 20 {
 				t.Fatalf("a page of %d versions: %v", len(page), err)
 			}
-			least = min(least, u.f.index.steps.Load()-before)
+			fewest = min(fewest, u.f.index.steps.Load()-before)
 		}
-		return least
+		return fewest
 	}
 	if few, many := steps(50), steps(5000); many > few {
 		t.Errorf("a page takes %d steps among 50 versions, and %d among 5,000", few, many)

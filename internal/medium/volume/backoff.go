@@ -14,7 +14,7 @@ import (
 type spaceBackoff struct {
 	mu          sync.Mutex
 	first, last time.Time // The current series of failures began and last grew then.
-	mostFree    int64     // No failure of the series had more free space.
+	maxFree     int64     // No failure of the series had more free space.
 }
 
 // backoffShare is the part of a series' length that the next attempt waits, up to easyRest.
@@ -29,9 +29,9 @@ func (b *spaceBackoff) note(err error, free int64) {
 		b.first, b.last = time.Time{}, time.Time{}
 	case !errors.Is(err, atoll.ErrNoSpace) || errors.Is(err, medium.ErrExpands):
 	case now.Sub(b.last) > 2*easyRest:
-		b.first, b.last, b.mostFree = now, now, free
+		b.first, b.last, b.maxFree = now, now, free
 	default:
-		b.last, b.mostFree = now, max(b.mostFree, free)
+		b.last, b.maxFree = now, max(b.maxFree, free)
 	}
 }
 
@@ -39,5 +39,5 @@ func (b *spaceBackoff) note(err error, free int64) {
 func (b *spaceBackoff) waits(free int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return free <= b.mostFree && time.Since(b.last) < min(b.last.Sub(b.first)/backoffShare, easyRest)
+	return free <= b.maxFree && time.Since(b.last) < min(b.last.Sub(b.first)/backoffShare, easyRest)
 }

@@ -64,7 +64,7 @@ func (v *Volume) MapCached(list []Run) bool {
 	return !slices.ContainsFunc(list, func(r Run) bool { return !v.pages.ready(r.pages().from, uint64(len(r.Data)/atoll.BlockSize)) })
 }
 
-// batchable sorts runs and returns their pages and their size, or nothing if they cannot share an entry at once.
+// batchable sorts runs and returns their pages and their size, or nothing if they cannot share an entry immediately.
 func (v *Volume) batchable(list []Run) (parts []pageRange, bytes int64) {
 	slices.SortFunc(list, func(a, b Run) int { return cmp.Compare(a.Off, b.Off) })
 	parts = make([]pageRange, len(list))

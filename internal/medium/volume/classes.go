@@ -18,10 +18,10 @@ func (v *Volume) indexPages() uint64 {
 	return 0
 }
 
-// recodesInHurry reports whether recode goes on although space is short somewhere. It does if the
+// recodesWhenShort reports whether recode goes on although space is short somewhere. It does if the
 // shortage is on another disk class than the one that would take the data, or if compression relieves it.
 // The medium then lists no conversion that would take more space (M12).
-func (v *Volume) recodesInHurry(s stock) bool {
+func (v *Volume) recodesWhenShort(s stock) bool {
 	m, ok := v.store.(onMedium)
 	if ok && m.Info().Policy.Compress {
 		return true

@@ -89,7 +89,7 @@ func (v *Volume) EstimateCompression(ctx context.Context) (Estimate, error) {
 	}
 	e := Estimate{Plain: v.mappedPages() * atoll.BlockSize, Sampled: s.sampled}
 	e.Stored = e.Plain
-	if s.stored < s.plain && float64(s.plain-s.stored) >= medium.LeastSaving*float64(s.own) {
+	if s.stored < s.plain && float64(s.plain-s.stored) >= medium.MinSaving*float64(s.own) {
 		e.Stored = int64(float64(e.Plain) * float64(s.stored) / float64(s.plain))
 	}
 	return e, nil

@@ -116,8 +116,8 @@ func (r *zipRig) discard(first, n int64) {
 	}
 }
 
-// settle seals everything, and gives the compactor time.
-func (r *zipRig) settle() catalog.CompressionSummary {
+// sealAndCompact seals everything, and gives the compactor time.
+func (r *zipRig) sealAndCompact() catalog.CompressionSummary {
 	r.t.Helper()
 	no(r.t, r.v.sealAndCheckpoint(r.t.Context(), r.m))
 	time.Sleep(3 * easyRest)
@@ -211,12 +211,12 @@ func throughVersions(r *zipRig, n int64) {
 	version, err := r.v.Backup(ctx, BackupOptions{})
 	no(t, errors.Join(err, r.v.Settled(ctx)))
 	then := maps.Clone(r.pages)
-	if s := r.settle(); s != (catalog.CompressionSummary{}) {
+	if s := r.sealAndCompact(); s != (catalog.CompressionSummary{}) {
 		t.Errorf("without the setting: %+v", s)
 	}
 	before := r.m.Stats()
 	r.setCompress(true)
-	s := r.settle()
+	s := r.sealAndCompact()
 	r.wantCompressed(s, n, 0.5, 0.6)
 	if after := r.m.Stats(); after.Raw > before.Raw*7/10 || after.Coded < s.Stored*9/10 || after.Stored > before.Stored*7/10 {
 		t.Errorf("%+v became %+v", before, after)
@@ -231,11 +231,11 @@ func throughVersions(r *zipRig, n int64) {
 	no(t, errors.Join(old.Close(ctx), view.Close(ctx)))
 
 	r.write(n, n, shrinksByHalf)
-	r.wantCompressed(r.settle(), 2*n, 0.5, 0.6)
+	r.wantCompressed(r.sealAndCompact(), 2*n, 0.5, 0.6)
 	for page := n; page < 2*n; page += 8 {
 		r.discard(page, 6)
 	}
-	r.wantCompressed(r.settle(), n+n/4, 0.5, 0.65)
+	r.wantCompressed(r.sealAndCompact(), n+n/4, 0.5, 0.65)
 	r.check(2 * n)
 
 	policy := r.m.Info().Policy
@@ -246,7 +246,7 @@ func throughVersions(r *zipRig, n int64) {
 	r.open(rec.ID)
 	r.compare(r.v, then, 0, n)
 	no(t, r.v.Flatten(ctx, nil))
-	r.wantCompressed(r.settle(), n, 0.5, 0.6)
+	r.wantCompressed(r.sealAndCompact(), n, 0.5, 0.6)
 	r.check(n)
 }
 
@@ -287,7 +287,7 @@ func TestPowerCutsWhileCompressing(t *testing.T) {
 			r.owner = r.Owner("next")
 			r.open(r.v.id)
 			r.compare(r.v, r.pages, 0, pages)
-			r.wantCompressed(r.settle(), pages, 0.5, 0.65)
+			r.wantCompressed(r.sealAndCompact(), pages, 0.5, 0.65)
 			r.check(pages)
 		})
 	}
@@ -320,10 +320,10 @@ func TestIncompressibleDataIsTriedOnce(t *testing.T) {
 		withZipRig(t, func(t *testing.T, r *zipRig) {
 			r.create(catalog.KindVolume, policy)
 			r.write(0, 700, random)
-			r.settle()
+			r.sealAndCompact()
 			before := r.m.Stats()
 			r.setCompress(true)
-			s, after := r.settle(), r.m.Stats()
+			s, after := r.sealAndCompact(), r.m.Stats()
 			if s.Stored != 0 || s.Skipped < 690*atoll.BlockSize || after.Moved > before.Moved+64<<10 {
 				t.Errorf("%+v after copying %d bytes", s, after.Moved-before.Moved)
 			}
@@ -334,7 +334,7 @@ func TestIncompressibleDataIsTriedOnce(t *testing.T) {
 			for page := int64(0); page < 700; page += 8 {
 				r.discard(page, 6)
 			}
-			if r.settle(); r.m.Stats().Stored > after.Stored/2 {
+			if r.sealAndCompact(); r.m.Stats().Stored > after.Stored/2 {
 				t.Errorf("the garbage stays: %+v", r.m.Stats())
 			}
 			r.check(700)
@@ -351,16 +351,16 @@ func TestCompressionLeavesIndexAndYoungData(t *testing.T) {
 			r.write(i*16, 16, shrinksTenfold)
 			r.write(data+i*16, 16, shrinksByHalf)
 		}
-		r.settle()
+		r.sealAndCompact()
 		no(t, r.m.Update(t.Context(), func(m *catalog.Medium) { m.Policy.Compress, m.Policy.ColdAfter = true, time.Hour }))
-		r.wantCompressed(r.settle(), 320, 0.5, 0.65)
+		r.wantCompressed(r.sealAndCompact(), 320, 0.5, 0.65)
 		r.write(data+320, 320, shrinksByHalf)
-		s := r.settle()
+		s := r.sealAndCompact()
 		if r.wantCompressed(s, 320, 0.5, 0.65); s.Waiting < 320*atoll.BlockSize || r.m.ClassSummary().Due.IsZero() {
 			t.Errorf("young data does not wait: %+v", s)
 		}
 		time.Sleep(time.Hour)
-		r.wantCompressed(r.settle(), 640, 0.5, 0.65)
+		r.wantCompressed(r.sealAndCompact(), 640, 0.5, 0.65)
 		r.check(320)
 		r.compare(r.v, r.pages, data, 640)
 	})
@@ -370,14 +370,14 @@ func TestTurningCompressionOff(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 800, shrinksTenfold)
-		s := r.settle()
+		s := r.sealAndCompact()
 		r.wantCompressed(s, 800, 0.1, 0.17)
 		r.setCompress(false)
 		r.write(800, 400, shrinksTenfold)
 		for page := int64(0); page < 800; page += 8 {
 			r.discard(page, 5)
 		}
-		if now := r.settle(); now.Stored != s.Stored || r.m.Recoding() || r.m.Stats().Dead-r.m.Garbage().Ready < s.Stored/2 {
+		if now := r.sealAndCompact(); now.Stored != s.Stored || r.m.Recoding() || r.m.Stats().Dead-r.m.Garbage().Ready < s.Stored/2 {
 			t.Errorf("%+v became %+v, with %+v", s, now, r.m.Garbage())
 		}
 
@@ -391,7 +391,7 @@ func TestTurningCompressionOff(t *testing.T) {
 		}
 		use(90)
 		no(t, r.m.Update(t.Context(), func(m *catalog.Medium) { m.Policy = twoPlusOne }))
-		if now := r.settle(); now.Stored != s.Stored {
+		if now := r.sealAndCompact(); now.Stored != s.Stored {
 			t.Errorf("on full disks %+v became %+v", s, now)
 		}
 		for o, victim := range r.m.Movable() {
@@ -402,7 +402,7 @@ func TestTurningCompressionOff(t *testing.T) {
 			}
 		}
 		use(10)
-		if now := r.settle(); now.Stored != 0 {
+		if now := r.sealAndCompact(); now.Stored != 0 {
 			t.Errorf("with space %+v became %+v", s, now)
 		}
 		r.check(1200)
@@ -414,7 +414,7 @@ func TestCompressionWaitsForNodes(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, threeReplicas)
 		r.write(0, 600, shrinksByHalf)
-		r.settle()
+		r.sealAndCompact()
 		r.Report(3, catalog.NodeReport{Total: 1 << 40, Free: 1 << 40, ReadOnly: true})
 		moved := r.m.Stats().Moved
 		r.setCompress(true)
@@ -423,7 +423,7 @@ func TestCompressionWaitsForNodes(t *testing.T) {
 			t.Errorf("%d bytes were copied", s.Moved-moved)
 		}
 		r.Report(3, catalog.NodeReport{Total: 1 << 40, Free: 1 << 40})
-		r.wantCompressed(r.settle(), 600, 0.5, 0.6)
+		r.wantCompressed(r.sealAndCompact(), 600, 0.5, 0.6)
 	})
 }
 
@@ -448,7 +448,7 @@ func TestDamageOfCompressedSegment(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 200, shrinksByHalf)
-		r.wantCompressed(r.settle(), 200, 0.5, 0.6)
+		r.wantCompressed(r.sealAndCompact(), 200, 0.5, 0.6)
 		lost := func(block int64) (n int) {
 			for o, victim := range r.m.Movable() {
 				if victim.Compressed {
@@ -483,10 +483,10 @@ func TestDamageDoesNotStopCompression(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, threeReplicas)
 		r.write(0, 1000, shrinksByHalf)
-		r.settle()
+		r.sealAndCompact()
 		r.corruptEverywhere(1, 5)
 		r.setCompress(true)
-		if s := r.settle(); s.Plain < 700*atoll.BlockSize || r.m.Recoding() {
+		if s := r.sealAndCompact(); s.Plain < 700*atoll.BlockSize || r.m.Recoding() {
 			t.Errorf("%+v", s)
 		}
 	})
@@ -502,7 +502,7 @@ func TestFullClusterOfCompressedData(t *testing.T) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		for first := int64(0); first < pages; first += batch {
 			r.write(first, batch, shrinksTenfold)
-			r.settle()
+			r.sealAndCompact()
 		}
 		r.wantCompressed(r.m.Compression(), pages, 0.1, 0.17)
 		fill := func(first, step int64) (end int64) {
@@ -541,13 +541,13 @@ func TestEncryptingCompressedVolume(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, catalog.Policy{Replicas: 3, Segment: 1024, Classes: catalog.Classes{Compress: true}})
 		r.write(0, 500, shrinksByHalf)
-		r.wantCompressed(r.settle(), 500, 0.5, 0.6)
+		r.wantCompressed(r.sealAndCompact(), 500, 0.5, 0.6)
 		no(t, errors.Join(r.v.Close(t.Context()), r.m.Close(t.Context())))
 		r.Encrypt()
 		r.owner = r.Owner("with a key")
 		r.open(r.v.id)
 		no(t, r.v.Encrypt(t.Context(), r.m, nil))
-		r.wantCompressed(r.settle(), 500, 0.5, 0.6)
+		r.wantCompressed(r.sealAndCompact(), 500, 0.5, 0.6)
 		if files := r.Holding([]byte(secretText)); len(files) > 0 || r.m.Info().Plaintext {
 			t.Errorf("plaintext in %v", files)
 		}
@@ -569,7 +569,7 @@ func TestEstimateCompression(t *testing.T) {
 		e, err := r.v.EstimateCompression(t.Context())
 		no(t, err)
 		r.setCompress(true)
-		s := r.settle()
+		s := r.sealAndCompact()
 		if e.Plain != 1556*atoll.BlockSize || e.Sampled > e.Plain/4 || e.Stored < s.Stored*9/10 || e.Stored > s.Stored*11/10 {
 			t.Errorf("estimate %+v, result %+v", e, s)
 		}

@@ -61,7 +61,7 @@ func TestDeadIndexDoesNotKeepDataAVictim(t *testing.T) {
 			r.write(i*32, 32, shrinksTenfold)
 			r.write(data+i*16, 16, shrinksByHalf)
 		}
-		r.wantCompressed(r.settle(), 320, 0.5, 0.65)
+		r.wantCompressed(r.sealAndCompact(), 320, 0.5, 0.65)
 		r.pauseCompactor()
 		r.discard(0, 640)
 		no(t, r.v.sealAndCheckpoint(t.Context(), r.m))
@@ -79,7 +79,7 @@ func TestDeadIndexDoesNotKeepDataAVictim(t *testing.T) {
 		for page := int64(0); page < 320; page += 8 {
 			r.discard(data+page, 6)
 		}
-		r.wantCompressed(r.settle(), 80, 0.5, 0.9)
+		r.wantCompressed(r.sealAndCompact(), 80, 0.5, 0.9)
 		r.check(640)
 		r.compare(r.v, r.pages, data, 320)
 	})
@@ -90,15 +90,15 @@ func TestMoreRedundancyWaitsForSpace(t *testing.T) {
 		withZipRig(t, func(t *testing.T, r *zipRig) {
 			r.create(catalog.KindVolume, compressing(twoPlusOne))
 			r.write(0, 800, noise)
-			r.settle()
+			r.sealAndCompact()
 			before := r.m.Stats().Raw
 			reportUse(r.Cluster, r.IDs(), 94)
 			no(t, r.m.Update(t.Context(), func(m *catalog.Medium) { m.Policy = compressing(threeReplicas) }))
-			if r.settle(); r.m.Stats().Raw > before*11/10 {
+			if r.sealAndCompact(); r.m.Stats().Raw > before*11/10 {
 				t.Errorf("on full disks %d raw bytes became %d", before, r.m.Stats().Raw)
 			}
 			reportUse(r.Cluster, r.IDs(), 10)
-			if r.settle(); r.m.Stats().Raw < before*3/2 {
+			if r.sealAndCompact(); r.m.Stats().Raw < before*3/2 {
 				t.Errorf("with space %d raw bytes became %d", before, r.m.Stats().Raw)
 			}
 			r.check(800)
@@ -113,7 +113,7 @@ func TestRecompressionUsesLastReserve(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, pages, shrinksTenfold)
-		before := r.settle().Stored
+		before := r.sealAndCompact().Stored
 		for _, id := range r.IDs() { // Another medium takes the disks well beyond the second reserve.
 			seg := atoll.SegmentID{Medium: r.v.id + 1, Copyset: 1}
 			take := func(blocks atoll.BlockNo) error {
@@ -151,7 +151,7 @@ func TestRecompressionReportsWhatItFrees(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 800, shrinksTenfold)
-		r.settle()
+		r.sealAndCompact()
 		r.pauseCompactor()
 		r.thin(800, 6)
 		_, release := r.v.reclaim.claim(slices.DeleteFunc(r.m.Victims(100), func(v medium.Victim) bool { return v.Compressed }))
@@ -169,7 +169,7 @@ func TestRecompressionReportsWhatItFrees(t *testing.T) {
 	})
 }
 
-// slowPacer takes a minute for everything, and tells of its first call.
+// slowPacer takes a minute for everything, and reports its first call.
 type slowPacer chan struct{}
 
 func (p slowPacer) Wait(ctx context.Context, _ int) error {
@@ -190,7 +190,7 @@ func TestCompactionDoesNotWaitForBackgroundCompression(t *testing.T) {
 		r.memory = budget.NewShare(budget.Compression, 1)
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 400, shrinksByHalf)
-		r.settle()
+		r.sealAndCompact()
 		r.pauseCompactor()
 		r.write(400, 800, shrinksByHalf)
 		r.thin(400, 6)
@@ -227,7 +227,7 @@ func TestExpansionCountsRedundancy(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(catalog.Policy{Replicas: 3, Data: 2, Parity: 1, Segment: 256}))
 		r.write(0, 400, shrinksByHalf)
-		r.settle()
+		r.sealAndCompact()
 		reportUse(r.Cluster, r.IDs(), 86)
 		r.pauseCompactor()
 		r.thin(400, 5)
@@ -264,9 +264,9 @@ func TestFewerReplicasApplyToCompressedData(t *testing.T) {
 	withZipRig(t, func(t *testing.T, r *zipRig) {
 		r.create(catalog.KindVolume, compressing(threeReplicas))
 		r.write(0, 400, shrinksByHalf)
-		r.wantCompressed(r.settle(), 400, 0.5, 0.6)
+		r.wantCompressed(r.sealAndCompact(), 400, 0.5, 0.6)
 		no(t, r.m.Update(t.Context(), func(m *catalog.Medium) { m.Policy.Compress, m.Policy.Replicas = false, 2 }))
-		if s := r.settle(); s.Stored != 0 {
+		if s := r.sealAndCompact(); s.Stored != 0 {
 			t.Errorf("three replicas stay: %+v", s)
 		}
 		r.check(400)

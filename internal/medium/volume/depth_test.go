@@ -39,7 +39,7 @@ func TestWriteCacheKeepsTheLogBusy(t *testing.T) {
 				written <- err
 			}()
 			synctest.Wait()
-			s.ack(1) // The flusher submits what has come whenever an entry lands.
+			s.ack(1) // The flusher submits what has come whenever an entry commits.
 			synctest.Wait()
 			s.ack(1)
 			synctest.Wait()

@@ -57,16 +57,16 @@ func loadedNodes(v *Volume) (n int) {
 
 func TestCleanNodesAreEvicted(t *testing.T) {
 	v, maps := sparseVolume(t, Options{Mode: Writethrough})
-	most := loadedNodes(v)
+	peak := loadedNodes(v)
 	for ni := range uint64(manyNodes) {
 		wantPage(t, v, ni<<nodeBits, ni+1)
-		most = max(most, loadedNodes(v))
+		peak = max(peak, loadedNodes(v))
 	}
 	changed := 0
 	no(t, v.Diff(t.Context(), 0, 0, 0, v.Size(), func(_, _ int64, _ bool) bool { changed++; return true }))
 	no(t, v.Verify(t.Context()))
-	if most = max(most, loadedNodes(v)); most > 2*minNodes || maps.Used() > 4*minMapBytes {
-		t.Errorf("up to %d of %d nodes were loaded, and the map has %d bytes", most, manyNodes, maps.Used())
+	if peak = max(peak, loadedNodes(v)); peak > 2*minNodes || maps.Used() > 4*minMapBytes {
+		t.Errorf("up to %d of %d nodes were loaded, and the map has %d bytes", peak, manyNodes, maps.Used())
 	}
 	if changed != manyNodes {
 		t.Errorf("a walk has found %d pages, want %d", changed, manyNodes)

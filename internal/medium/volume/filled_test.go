@@ -24,7 +24,7 @@ func TestFilledWhileShardsAreWritten(t *testing.T) {
 			})
 		}
 		r.setCompress(true)
-		r.wantCompressed(r.settle(), pages, 0.5, 0.65)
+		r.wantCompressed(r.sealAndCompact(), pages, 0.5, 0.65)
 		if asked.Load() == 0 {
 			t.Error("no sync saw filled space")
 		}

@@ -33,9 +33,9 @@ type idleCompaction struct {
 	written int64     // The volume had written this many bytes by then.
 
 	// The holder of Pool.compacting owns the rest.
-	settled changeStamp // The last complete round found the volume in this state.
-	floor   int64       // That round left this much, which may be records of the manifest that only count as dead.
-	retryAt time.Time   // A round that has failed is not repeated before this time.
+	compacted changeStamp // The last complete round found the volume in this state.
+	floor     int64       // That round left this much, which may be records of the manifest that only count as dead.
+	retryAt   time.Time   // A round that has failed is not repeated before this time.
 }
 
 // changeStamp changes with everything that makes garbage, except compaction itself.
@@ -44,7 +44,7 @@ type changeStamp struct{ wrote, live int64 }
 // compactIfIdle starts a round at the end of a period with few writes. The first compactor calls it.
 func (v *Volume) compactIfIdle() {
 	c := &v.reclaim.idle
-	if time.Since(c.period) < IdlePeriod || !v.pool.takeIdleTurn(v) {
+	if time.Since(c.period) < IdlePeriod || !v.pool.tryIdleRound(v) {
 		return
 	}
 	written := v.stats.writeBytes.Load() - c.written
@@ -71,7 +71,7 @@ func (v *Volume) CompactIdle(ctx context.Context) error {
 		return err
 	}
 	err := atoll.ErrBusy
-	if v.pool.takeIdleTurn(v) {
+	if v.pool.tryIdleRound(v) {
 		defer v.pool.compacting.Store(nil)
 		err = v.idleRound(ctx, idleGain)
 	}
@@ -86,7 +86,7 @@ func (v *Volume) CompactIdle(ctx context.Context) error {
 func (v *Volume) idleRound(ctx context.Context, gain int64) error {
 	c, wrote := &v.reclaim.idle, v.reclaim.wrote.Load()
 	m, ok := v.store.(onMedium)
-	if !ok || c.settled == (changeStamp{wrote, m.LiveBytes()}) {
+	if !ok || c.compacted == (changeStamp{wrote, m.LiveBytes()}) {
 		return nil
 	}
 	// Until a checkpoint, new data counts as dead in place of what it has overwritten.
@@ -110,7 +110,7 @@ func (v *Volume) idleRound(ctx context.Context, gain int64) error {
 		diedMeanwhile := live + v.stats.writeBytes.Load() - written - m.LiveBytes()
 		c.floor = max(left-max(diedMeanwhile, 0), 0)
 	}
-	c.settled = changeStamp{wrote, live}
+	c.compacted = changeStamp{wrote, live}
 	return nil
 }
 
@@ -138,10 +138,10 @@ func (c *idleCompaction) pays(dead, all, gain int64) bool {
 
 // mayCompactIdle reports whether a step would disturb nobody, and give the data all its replicas.
 func (v *Volume) mayCompactIdle(m onMedium) bool {
-	rec, room := m.Info(), m.Room()
+	rec, space := m.Info(), m.Room()
 	encrypting := rec.Encrypted() && rec.Plaintext
-	lacksNodes := room.Copies < rec.Policy.Replicas || m.BelowMinimum()
-	return v.pool.clientsIdle() && canSpare(room, 2*room.Segment) && !encrypting && !lacksNodes
+	lacksNodes := space.Copies < rec.Policy.Replicas || m.BelowMinimum()
+	return v.pool.clientsIdle() && canSpare(space, 2*space.Segment) && !encrypting && !lacksNodes
 }
 
 // idleVictims returns the segments for a round, in the order of writing. Replicated ones that will be encoded

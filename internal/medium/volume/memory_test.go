@@ -20,17 +20,17 @@ func TestVolumesShareMemory(t *testing.T) {
 	}
 	dirty.Join(nil).Set(dirty.Limit())
 	v := mustOpen(t, newMemStore(leaves*fan*atoll.BlockSize, 1), Options{Mode: Writeback, Memory: pool})
-	var most int64
+	var peak int64
 	for i := range uint64(leaves) {
 		for k := range uint64(40) {
 			b := page(i)
 			no(t, v.Write(ctx, b, b.Bytes(), int64(i*fan+k*3)*atoll.BlockSize, false))
 			b.Release()
-			most = max(most, dirty.Used()-dirty.Limit())
+			peak = max(peak, dirty.Used()-dirty.Limit())
 		}
 	}
-	if most == 0 || most > partMin {
-		t.Errorf("the write cache held up to %d bytes, want at most %d", most, partMin)
+	if peak == 0 || peak > partMin {
+		t.Errorf("the write cache held up to %d bytes, want at most %d", peak, partMin)
 	}
 	no(t, v.Flush(ctx))
 	no(t, v.checkpoint(ctx))

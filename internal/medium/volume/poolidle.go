@@ -27,7 +27,7 @@ func (p *Pool) clientsIdle() bool {
 // Idle reports whether a round of idle compaction could start now.
 func (p *Pool) Idle() bool { return p.clientsIdle() && p.compacting.Load() == nil }
 
-// takeIdleTurn reports whether v may run a round of idle compaction. If so, the caller clears p.compacting afterwards.
-func (p *Pool) takeIdleTurn(v *Volume) bool {
+// tryIdleRound reports whether v may run a round of idle compaction. If so, the caller clears p.compacting afterwards.
+func (p *Pool) tryIdleRound(v *Volume) bool {
 	return p.clientsIdle() && p.compacting.CompareAndSwap(nil, v)
 }

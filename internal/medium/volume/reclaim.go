@@ -113,7 +113,7 @@ func (r *reclaimer) init() {
 	r.discards = time.NewTimer(discardDelay)
 	r.discards.Stop()
 	r.delay.init()
-	r.idle.period, r.idle.settled.live = time.Now(), -1
+	r.idle.period, r.idle.compacted.live = time.Now(), -1
 }
 
 // mayWarn returns true once a minute at most. On a full disk, compactions may fail for hours.
@@ -304,7 +304,7 @@ func (v *Volume) compactor(first bool) {
 			if first && v.reclaim.now.Swap(false) {
 				next, nextRecode, nextSearch = time.Time{}, time.Time{}, time.Time{}
 			}
-			recodes := first && hurry && !time.Now().Before(nextRecode) && v.recodesInHurry(s)
+			recodes := first && hurry && !time.Now().Before(nextRecode) && v.recodesWhenShort(s)
 			if !first && !hurry || hurry && !recodes && v.idleUnderPressure() {
 				timer.Reset(easyRest) // or until it is kicked
 				break

@@ -21,8 +21,8 @@ const (
 	passSegments = 32
 	// runMemory is the memory that a pass needs for each run, at its peak.
 	runMemory = 128
-	// passStock is the multiple of reclaim's stock that a pass leaves free.
-	passStock = 2
+	// A pass leaves passReserves times as much space free as reclaim wants.
+	passReserves = 2
 )
 
 // Reorder runs one pass of compaction that puts the pages of fragmented leaves in order; leaf n is the nth 2 MiB of the
@@ -37,13 +37,13 @@ func (v *Volume) Reorder(ctx context.Context, leaves []uint32, limit int64) (don
 	if !ok || !v.reorderable() {
 		return len(leaves), 0, nil
 	}
-	room := m.Room()
-	largest := min(passSegments*room.Segment, v.mapMemory()/runMemory*atoll.BlockSize)
+	space := m.Room()
+	largest := min(passSegments*space.Segment, v.mapMemory()/runMemory*atoll.BlockSize)
 	limit = min(limit, largest)
-	for limit > 0 && !canSpare(room, 2*limit) {
+	for limit > 0 && !canSpare(space, 2*limit) {
 		limit /= 2
 	}
-	if limit < room.Segment {
+	if limit < space.Segment {
 		return 0, 0, nil
 	}
 	p, err := v.planPass(ctx, m.Medium, leaves, limit, limit == largest)
@@ -62,9 +62,9 @@ func (v *Volume) reorderable() bool {
 }
 
 // canSpare reports whether space stays plentiful with so many bytes less.
-func canSpare(room medium.Room, bytes int64) bool {
-	room.Free -= bytes
-	return stockOf(room).part >= passStock
+func canSpare(space medium.Room, bytes int64) bool {
+	space.Free -= bytes
+	return stockOf(space).part >= passReserves
 }
 
 // pass is a set of segments that are emptied together.

@@ -82,10 +82,10 @@ func layoutOf(t *testing.T, v *Volume, want []byte) ([]atoll.Location, int) {
 	return locs, extents
 }
 
-func (d *fragmentedDisk) wantExtents(least, most int) {
+func (d *fragmentedDisk) wantExtents(low, high int) {
 	d.t.Helper()
-	if _, n := layoutOf(d.t, d.v, d.current); n < least || n > most {
-		d.t.Fatalf("the volume has %d extents, want %d to %d", n, least, most)
+	if _, n := layoutOf(d.t, d.v, d.current); n < low || n > high {
+		d.t.Fatalf("the volume has %d extents, want %d to %d", n, low, high)
 	}
 }
 

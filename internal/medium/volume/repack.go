@@ -46,7 +46,7 @@ func (v *Volume) Repack(ctx context.Context, m *medium.Medium) error {
 // rewriteAll writes all pages into a new segment, if they are few and that takes less than
 // written bytes.
 func (v *Volume) rewriteAll(ctx context.Context, m *medium.Medium, written int64) (done bool, err error) {
-	// The store shows a recent version only once that has settled.
+	// The store shows a recent version only once that is in the manifest.
 	if err := v.Settled(ctx); err != nil || len(v.store.State().Versions) > 0 {
 		return false, err
 	}

@@ -15,7 +15,7 @@ func TestFailedCompactionRests(t *testing.T) {
 			t.Errorf("with %d %% free, the rest is %v after a failure and %v after a success", free, failed, done)
 		}
 		if s.restAfter(0, true, true) == 0 {
-			t.Error("a compaction that fails at once is repeated at once")
+			t.Error("a compaction that fails immediately is repeated without a pause")
 		}
 	}
 }

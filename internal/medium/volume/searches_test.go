@@ -23,7 +23,7 @@ func (s *searchedStore) Victims(int) []medium.Victim {
 	return nil
 }
 
-func (s *searchedStore) Miscoded(most int) []medium.Victim { return s.Victims(most) }
+func (s *searchedStore) Miscoded(limit int) []medium.Victim { return s.Victims(limit) }
 
 func TestLargeVolumesSearchSeldom(t *testing.T) {
 	visitedInAnHour := func(segments int) (visited int64) {

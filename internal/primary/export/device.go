@@ -16,7 +16,7 @@ import (
 )
 
 // device is an open volume as gateways see it: its operations are timed, and it
-// tells what changed since which version.
+// shows what changed since which version.
 // It is a value, so all clients of one volume or version have equal devices, by which the gateway groups them.
 type device struct {
 	*volume.Volume
@@ -106,7 +106,7 @@ func (d device) Contexts(context.Context) ([]string, error) {
 	return contextNames(naming.Visible(st), number), nil
 }
 
-// contextNames lists what can be told of the working state, or of one version:
+// contextNames lists what can be reported about the working state, or of one version:
 // what changed since each older one.
 func contextNames(versions []medium.Version, number uint64) []string {
 	out := []string{nbd.ContextDepth}

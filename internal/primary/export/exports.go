@@ -123,7 +123,7 @@ func (s *Service) Contexts(ctx context.Context, name string) ([]string, error) {
 		return nil, err
 	}
 	st := medium.State{Versions: versions}
-	if spec.Release { // only the state itself knows; opening tells more
+	if spec.Release { // only the state itself knows; opening reveals more
 		return []string{nbd.ContextDepth}, nil
 	}
 	x, err := st.Resolve(spec)
@@ -140,7 +140,7 @@ func (s *Service) statVersion(ctx context.Context, r catalog.Medium, version str
 		return nbd.Info{}, err
 	}
 	// A client that is refused here still opens the version, but without block status.
-	if err := s.media.Settled(ctx, r.ID); err != nil {
+	if err := s.media.AwaitVersions(ctx, r.ID); err != nil {
 		return nbd.Info{}, err
 	}
 	view, err := medium.OpenView(ctx, s.media.MediumOptions(), r.ID, spec)

@@ -43,11 +43,11 @@ type PageReader struct {
 
 // ReadPages opens a version. base is the number of the version with which Changes compares it,
 // or 0 for an empty medium. Hidden versions are found by number. ErrNotExist if either is gone.
-// A version that another server has just made is found once it is settled, as it is when
+// A version that another server has just made is found once it is in the manifest, as it is when
 // CreateVersion returns.
 func ReadPages(ctx context.Context, media *mediaset.Set, id atoll.MediumID, spec medium.VersionSpec, base uint64) (_ *PageReader, err error) {
 	open, opts := media.MediumOptions(), media.VolumeOptions(id)
-	if err := errors.Join(opts.Memory.Admit(), media.Settled(ctx, id)); err != nil {
+	if err := errors.Join(opts.Memory.Admit(), media.AwaitVersions(ctx, id)); err != nil {
 		return nil, err
 	}
 	r := &PageReader{}

@@ -39,7 +39,7 @@ func (vs *Versions) partition(ctx context.Context, recs []catalog.Medium) ([]par
 	var parts []part
 	loose := []string{} // open nowhere: whoever is asked first takes them
 	for _, rec := range recs {
-		n, err := vs.router.Owner(ctx, rec.ID)
+		n, err := vs.router.ForwardTarget(ctx, rec.ID)
 		if err != nil {
 			return nil, err
 		}

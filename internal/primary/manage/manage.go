@@ -47,7 +47,7 @@ func New(o Options, calls route.Forwarder) (m Parts) {
 	m.Records = &Records{cat: o.Catalog, media: o.Media, calls: calls, note: o.Note, log: o.Log}
 	m.Versions = &Versions{
 		cat: o.Catalog, media: o.Media, router: o.Router, records: m.Records, calls: calls, stats: o.Stats, session: o.Session, note: o.Note, stopping: o.Stopping,
-		wg: o.Group, groups: newGroupSet(), largeTurn: semaphore.NewWeighted(1),
+		wg: o.Group, groups: newGroupSet(), largeLock: semaphore.NewWeighted(1),
 	}
 	m.Remover = &Remover{cat: o.Catalog, media: o.Media, calls: calls, exports: o.Exports, note: o.Note, log: o.Log, trashKeep: o.TrashKeep}
 	return m

@@ -52,10 +52,10 @@ func (vs *Versions) snapshotMany(ctx context.Context, media []catalog.Medium, me
 	s.props[propGroup] = s.group // Versions that are taken together get another group.
 	vs.largeCalls.Add(1)
 	defer vs.largeCalls.Add(-1)
-	if err := vs.takeLargeTurn(ctx, props); err != nil {
+	if err := vs.lockLarge(ctx, props); err != nil {
 		return s.versions, slices.Repeat([]error{fmt.Errorf("wait for another snapshot of many media: %w", err)}, len(media))
 	}
-	defer vs.largeTurn.Release(1)
+	defer vs.largeLock.Release(1)
 	changed, err := s.attempt(ctx)
 	for n := 1; n < maxInstants && err == nil && len(changed) > 0; n++ {
 		changed, err = s.attempt(ctx)
@@ -83,12 +83,12 @@ func (vs *Versions) snapshotMany(ctx context.Context, media []catalog.Medium, me
 	return s.versions, s.errs
 }
 
-// takeLargeTurn waits for other large snapshots. A schedule fails instead and is retried, because all schedules run in turn.
-func (vs *Versions) takeLargeTurn(ctx context.Context, props map[string]string) error {
+// lockLarge waits for other large snapshots. A schedule fails instead and is retried, because all schedules run in turn.
+func (vs *Versions) lockLarge(ctx context.Context, props map[string]string) error {
 	if props[medium.PropMadeBy] == "" {
-		return vs.largeTurn.Acquire(ctx, 1)
+		return vs.largeLock.Acquire(ctx, 1)
 	}
-	if !vs.largeTurn.TryAcquire(1) {
+	if !vs.largeLock.TryAcquire(1) {
 		return atoll.ErrBusy
 	}
 	return nil

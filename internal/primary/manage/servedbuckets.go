@@ -48,7 +48,7 @@ func (rs *Records) noteKeptPrivate(ctx context.Context, m catalog.Medium) {
 	rs.note(ctx, catalog.CallEvent(m.Name, m.Kind, "make bucket private, because it was not served"))
 }
 
-// AllowPublicObjects tells how to end the block that a restore sets if it cannot compare ACLs.
+// AllowPublicObjects explains how to end the block that a restore sets if it cannot compare ACLs.
 const AllowPublicObjects = "public objects are blocked until the bucket's public access block has BlockPublicAcls=false again"
 
 // BlockPublicObjects changes a record so that no object's ACL counts, and reports whether one did.

@@ -99,7 +99,7 @@ func (vs *Versions) awaitReadable(ctx context.Context, recs []catalog.Medium) er
 		return nil
 	}
 	for _, rec := range recs {
-		if err := vs.media.Settled(ctx, rec.ID); err != nil {
+		if err := vs.media.AwaitVersions(ctx, rec.ID); err != nil {
 			return err
 		}
 	}

@@ -40,8 +40,8 @@ type Versions struct {
 	stopping   <-chan struct{}
 	wg         *sync.WaitGroup
 	groups     *groupSet
-	largeTurn  *semaphore.Weighted // snapshotMany holds it.
-	largeCalls atomic.Int32        // So many calls of snapshotMany hold or await the turn.
+	largeLock  *semaphore.Weighted // snapshotMany holds it.
+	largeCalls atomic.Int32        // So many calls of snapshotMany hold or await the lock.
 }
 
 // Use opens a volume that this server may deal with and hands it to fn, unless an

@@ -20,18 +20,18 @@ func NewDefect(rec catalog.Medium, detail string) catalog.Defect {
 }
 
 // noteUnverified remembers that an open failed because the medium's replicas could not be verified. A nil
-// doubt clears the entry.
-func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
+// unverified clears the entry.
+func (v *Set) noteUnverified(rec catalog.Medium, unverified *stream.DoubtError) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	key := catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectInDoubt}
-	if doubt == nil {
+	if unverified == nil {
 		delete(v.mu.unrecorded, key)
 		return
 	}
 	d := NewDefect(rec, "")
-	d.Forcible = doubt.Forcible
-	if doubt.Full {
+	d.Forcible = unverified.Forcible
+	if unverified.Full {
 		d.Detail = controller.FixFullDisks
 	}
 	v.mu.unrecorded[key] = d

@@ -152,7 +152,7 @@ func (v *Set) waitsForQuorum(rec catalog.Medium) func() bool {
 // noteOpen records the outcome of opening a medium. It is not a failure of this server if the medium
 // is gone, has another primary or needs a forced recovery.
 func (v *Set) noteOpen(ctx context.Context, rec catalog.Medium, err error) {
-	var doubt *stream.DoubtError
+	var unverified *stream.DoubtError
 	harmless := slices.ContainsFunc([]error{atoll.ErrBusy, atoll.ErrFenced, atoll.ErrClosed}, func(kind error) bool { return errors.Is(err, kind) })
 	if errors.Is(err, atoll.ErrNotExist) { // What is missing may be a part of a live medium.
 		now, lookup := v.cat.Medium(ctx, rec.ID)
@@ -161,7 +161,7 @@ func (v *Set) noteOpen(ctx context.Context, rec catalog.Medium, err error) {
 	if errors.Is(err, crypt.ErrKey) && v.opts.Keys == nil && v.cat.State().Encryption.Key != "" {
 		harmless = true // A server without keys only stores data.
 	}
-	if err == nil || harmless || errors.As(err, &doubt) || rec.State != catalog.MediumLive || v.opening.Err() != nil {
+	if err == nil || harmless || errors.As(err, &unverified) || rec.State != catalog.MediumLive || v.opening.Err() != nil {
 		v.failures.clear(rec.ID)
 		return
 	}

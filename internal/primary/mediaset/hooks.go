@@ -34,7 +34,7 @@ type Export interface {
 	AwaitReplay(context.Context)
 }
 
-// Observer is told of each medium that has opened, and again before that closes.
+// Observer is notified of each medium that has opened, and again before that closes.
 type Observer interface {
 	Opened(o *Handle, took time.Duration)
 	Closing(*Handle)

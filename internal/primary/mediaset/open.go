@@ -92,7 +92,7 @@ func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (
 	}
 }
 
-// isDeleted reports whether a medium is deleted for good, and stays only for its clones or until its segments are gone.
+// isDeleted reports whether a medium is permanently deleted, and stays only for its clones or until its segments are gone.
 func isDeleted(rec catalog.Medium) bool {
 	return rec.State == catalog.MediumDetached || rec.State == catalog.MediumDeleting
 }
@@ -117,7 +117,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		err = v.MediumOptions().CheckKey(rec)
 	}
 	var before catalog.Head
-	if err == nil { // Each open costs an epoch and a fence at every replica, and clients ask again at once.
+	if err == nil { // Each open costs an epoch and a fence at every replica, and clients ask again immediately.
 		isRetry := v.failures.openTimedOut(rec.ID) && !v.IsForced(rec.ID)
 		err = v.nodes.Retries().Attempt(ctx, isRetry, func() (err error) {
 			if before, err = v.admitOpen(ctx, rec.ID); err == nil {

@@ -44,7 +44,7 @@ func (x *Exclusive) Silence() time.Duration {
 // awaitsClient reports whether x admits its remote client. The caller holds Set.mu.
 func (x *Exclusive) awaitsClient() bool { return x.opts.Remote && !x.ending }
 
-// Disconnect cuts a remote client off and waits for its requests, which must not land in what comes after.
+// Disconnect cuts a remote client off and waits for its requests, which must not affect what comes after.
 func (x *Exclusive) Disconnect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, x.set.nodes.WriteTimeout())
 	defer cancel()

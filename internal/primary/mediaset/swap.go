@@ -87,7 +87,7 @@ func both(pair [2]*Handle, fn func(*Handle) error) error {
 // users that can follow a handover. It holds neither while it waits for the other.
 func (v *Set) whenOnlyFollowed(ctx context.Context, a, b *EngineHandle, fn func()) error {
 	for begun := time.Now(); ; {
-		err := cmp.Or(a.checkTurnFree(), b.checkTurnFree())
+		err := cmp.Or(a.checkUnlocked(), b.checkUnlocked())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -103,8 +103,8 @@ func (v *Set) whenOnlyFollowed(ctx context.Context, a, b *EngineHandle, fn func(
 	}
 }
 
-// checkTurnFree refuses a database whose closing would wait, and keep the other one closed as long.
-func (s *EngineHandle) checkTurnFree() error {
+// checkUnlocked refuses a database whose closing would wait, and keep the other one closed as long.
+func (s *EngineHandle) checkUnlocked() error {
 	d, ok := s.Engine.(*db.DB)
 	if !ok || d.Err() != nil {
 		return nil

@@ -59,7 +59,7 @@ func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*
 	if err != nil {
 		return nil, medium.Version{}, err
 	}
-	if err := v.Settled(ctx, r.ID); err != nil {
+	if err := v.AwaitVersions(ctx, r.ID); err != nil {
 		return nil, medium.Version{}, err
 	}
 	view, err := medium.OpenView(ctx, v.MediumOptions(), r.ID, spec)
@@ -101,9 +101,9 @@ func (v *Set) addView(w *View) (*View, error) {
 	return w, nil
 }
 
-// Settled waits until versions that were made here just now can be read by
+// AwaitVersions waits until versions that were made here just now can be read by
 // others.
-func (v *Set) Settled(ctx context.Context, id atoll.MediumID) error {
+func (v *Set) AwaitVersions(ctx context.Context, id atoll.MediumID) error {
 	o := v.Lookup(id)
 	if o == nil {
 		return nil

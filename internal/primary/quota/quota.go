@@ -19,24 +19,24 @@ import (
 
 // A medium may have a quota, and a user one for all media that are theirs. What
 // counts is one copy of what the working state and all versions refer to; so
-// overwriting takes nothing more, unless a version keeps what was there. The owner
-// of a medium counts, tells the catalog, and learns from there what the user's
-// other media take. When a quota is used up, what takes more room is refused;
+// overwriting takes nothing more, unless a version keeps what was there. The primary
+// of a medium counts, reports to the catalog, and learns from there what the user's
+// other media take. When a quota is used up, what takes more space is refused;
 // reading, deleting and discarding go on.
 
 const (
 	// tallyEvery is how often a server counts what its open media take and asks
 	// for the quotas.
 	tallyEvery = 5 * time.Second
-	// dbEvery is how often databases hear whether there is room, and dbLeast what has
+	// dbEvery is how often databases hear whether there is space, and dbMinFree what has
 	// to be left, for what they write until they hear it.
-	dbEvery = time.Second
-	dbLeast = 4 << 20
+	dbEvery   = time.Second
+	dbMinFree = 4 << 20
 	// tallySum is for how long a medium is full without being counted again.
 	tallySum = time.Second / 2
 	// tallyLimit bounds the wait for a checkpoint.
 	tallyLimit = 10 * time.Second
-	// A change of what a medium takes is told at once if it is as much as this, or
+	// A change of what a medium takes is reported immediately if it is as much as this, or
 	// this part of all; a smaller one when it has come to rest.
 	tallyBytes = 16 << 20
 	tallyPart  = 64
@@ -46,7 +46,7 @@ const (
 
 // Account is how much more may be written to an open medium. What is newer than
 // the last checkpoint counts in full, also where it replaced something; so before
-// anything is refused there is a checkpoint, which tells exactly.
+// anything is refused there is a checkpoint, which gives the exact figure.
 type Account struct {
 	service  *Service
 	handle   *mediaset.Handle
@@ -55,18 +55,18 @@ type Account struct {
 	takes func() (exact, since int64) // as of the last checkpoint, and what was written since
 	sum   func(context.Context) error // makes a checkpoint
 
-	bound atomic.Bool   // there is a quota
-	left  atomic.Int64  // until it is counted anew
-	turn  chan struct{} // of those who count; also guards the fields below
-	full  error         // why nothing may be written
-	until time.Time     // for so long full stands
-	name  string
-	own   int64 // the medium's quota, 0: none
-	user  string
-	users int64 // the user's quota, 0: none
-	other int64 // what the user's other media take
-	told  int64 // what the catalog knows of this one, -1: nothing
-	seen  int64 // at the last tally
+	bound    atomic.Bool   // there is a quota
+	left     atomic.Int64  // until it is counted again
+	lock     chan struct{} // held while counting; also guards the fields below
+	full     error         // why nothing may be written
+	until    time.Time     // for so long full stands
+	name     string
+	own      int64 // the medium's quota, 0: none
+	user     string
+	users    int64 // the user's quota, 0: none
+	other    int64 // what the user's other media take
+	reported int64 // what the catalog knows of this one, -1: nothing
+	seen     int64 // at the last tally
 
 	versions versionSpace
 }
@@ -78,7 +78,7 @@ func (s *Service) NewAccount(o *mediaset.Handle) mediaset.Quota {
 	a := &Account{
 		service: s, handle: o, throttle: qos.New(),
 		takes: func() (int64, int64) { return o.Medium().LiveBytes(), o.Volume().Stats().LogBytes },
-		sum:   o.Volume().Checkpoint, turn: make(chan struct{}, 1), told: -1,
+		sum:   o.Volume().Checkpoint, lock: make(chan struct{}, 1), reported: -1,
 		name: rec.Name, own: settings.Of(rec).Quota,
 	}
 	a.bound.Store(a.own > 0)
@@ -92,8 +92,8 @@ func (a *Account) Reserve(ctx context.Context, n int64) error {
 		return nil
 	}
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
 		return a.count(ctx)
 	case <-ctx.Done():
 		return fmt.Errorf("compute the usage of %q: %w", a.name, atoll.ErrTimeout)
@@ -109,8 +109,8 @@ func (a *Account) Space() (total, free int64) {
 	ctx, done := context.WithTimeout(context.Background(), tallyLimit)
 	defer done()
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
 	case <-ctx.Done():
 		return total, 0 // who counts has not come to an end: it is not known to fit
 	}
@@ -125,7 +125,7 @@ func (a *Account) Space() (total, free int64) {
 	return total, max(0, min(free, a.left.Load()))
 }
 
-// count finds out what is left. The caller has the turn.
+// count finds out what is left. The caller holds the lock.
 func (a *Account) count(ctx context.Context) error {
 	if time.Now().Before(a.until) {
 		return a.full
@@ -151,7 +151,7 @@ func (a *Account) count(ctx context.Context) error {
 	return full
 }
 
-// over compares what the medium takes with the quotas. The caller has the turn.
+// over compares what the medium takes with the quotas. The caller holds the lock.
 func (a *Account) over(live int64) (left int64, full error) {
 	left = math.MaxInt64
 	if a.own > 0 {
@@ -169,25 +169,25 @@ func (a *Account) over(live int64) (left int64, full error) {
 	return left, full
 }
 
-// Run counts what open media take, until ctx ends. Its two steps share a goroutine: tellDatabases would
+// Run counts what open media take, until ctx ends. Its two steps share a goroutine: notifyDatabases would
 // take a database for full while UpdateAll has its account and waits for a slow catalog.
 func (s *Service) Run(ctx context.Context, jobs *periodic.Runner) {
-	tally, tell := time.Tick(tallyEvery), time.Tick(dbEvery)
+	tally, notify := time.Tick(tallyEvery), time.Tick(dbEvery)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tell:
-			s.tellDatabases()
+		case <-notify:
+			s.notifyDatabases()
 		case <-tally:
 			_ = jobs.Run(ctx, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll}) // Run logs the error.
 		}
 	}
 }
 
-// tellDatabases says to open databases whether their quotas are used up. They cannot
+// notifyDatabases notifies open databases whether their quotas are used up. They cannot
 // wait for a count before each change.
-func (s *Service) tellDatabases() {
+func (s *Service) notifyDatabases() {
 	for _, o := range s.opts.Handles() {
 		Of(o).NotifyEngine()
 	}
@@ -197,7 +197,7 @@ func (s *Service) tellDatabases() {
 func (a *Account) NotifyEngine() {
 	if d, ok := a.handle.Slot().Engine().(*db.DB); ok {
 		_, free := a.Space()
-		d.SetFull(free < dbLeast)
+		d.SetFull(free < dbMinFree)
 	}
 }
 
@@ -246,20 +246,20 @@ type holdings struct {
 func (s *Service) tallyOne(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, users map[string]*holdings) error {
 	a := Of(o)
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
 	case <-ctx.Done():
 		return fmt.Errorf("compute the usage of %q: %w", rec.Name, atoll.ErrTimeout)
 	}
 	exact, since := a.takes()
 	live := exact + since
-	far := max(live-a.told, a.told-live)
-	settled := far > 0 && live == a.seen
-	if a.versions.update(o, exact, since) || a.told < 0 || far >= max(tallyBytes, live/tallyPart) || settled {
+	drift := max(live-a.reported, a.reported-live)
+	stable := drift > 0 && live == a.seen
+	if a.versions.update(o, exact, since) || a.reported < 0 || drift >= max(tallyBytes, live/tallyPart) || stable {
 		if err := s.cat.ReportUsage(ctx, rec, catalog.Usage{Bytes: live, VersionBytes: a.versions.bytes}); err != nil {
 			return err
 		}
-		a.told, a.versions.reported = live, a.versions.bytes
+		a.reported, a.versions.reported = live, a.versions.bytes
 	}
 	a.seen = live
 	h := users[rec.Owner]

@@ -19,17 +19,17 @@ import (
 // its member certificate as the credential, and relays the answer or error. A call is forwarded only once:
 // the receiver runs it or refuses it.
 
-// Owner returns the server to forward a medium's call to, as PlaceOf does. It returns nil if this server
+// ForwardTarget returns the server to forward a medium's call to, as PlaceOf does. It returns nil if this server
 // should handle the call, or if the call was already forwarded.
-func (rt *Router) Owner(ctx context.Context, id atoll.MediumID) (*Remote, error) {
+func (rt *Router) ForwardTarget(ctx context.Context, id atoll.MediumID) (*Remote, error) {
 	if api.Forwarded(ctx) {
 		return nil, nil
 	}
 	return rt.PlaceOf(ctx, id)
 }
 
-// OwnerOf returns a medium's primary if that is another server, and nil otherwise.
-func (rt *Router) OwnerOf(ctx context.Context, id atoll.MediumID) (*Remote, error) {
+// PrimaryOf returns a medium's primary if that is another server, and nil otherwise.
+func (rt *Router) PrimaryOf(ctx context.Context, id atoll.MediumID) (*Remote, error) {
 	p, err := rt.volumes.PrimaryOf(ctx, id)
 	if p == nil {
 		return nil, err
@@ -43,10 +43,10 @@ func (rt *Router) RemoteOf(p catalog.Process) (*Remote, error) {
 	return &Remote{Client: c, Process: p, router: rt}, err
 }
 
-// WithPrimary runs call with the result of Owner. A server refuses a call that arrives during a handover
+// WithPrimary runs call with the result of ForwardTarget. A server refuses a call that arrives during a handover
 // as busy, so WithPrimary repeats such a call if the primary has changed.
 func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call func(*Remote) (*R, error)) (out *R, err error) {
-	primary, err := rt.Owner(ctx, id)
+	primary, err := rt.ForwardTarget(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call
 		if !errors.Is(err, atoll.ErrBusy) {
 			return await.Done, err
 		}
-		next, lookupErr := rt.Owner(ctx, id)
+		next, lookupErr := rt.ForwardTarget(ctx, id)
 		moved := lookupErr == nil && !sameServer(primary, next)
 		primary = next
 		return await.NotSent.If(moved), err
@@ -63,7 +63,7 @@ func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call
 	return out, err
 }
 
-// sameServer compares two results of Owner.
+// sameServer compares two results of ForwardTarget.
 func sameServer(a, b *Remote) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -74,7 +74,7 @@ func sameServer(a, b *Remote) bool {
 // Forward sends a call to the medium's primary. done is false if this server must answer the call itself, as
 // when the primary turns out to be dead.
 func Forward[R, Q any](ctx context.Context, rt *Router, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
-	n, err := rt.Owner(ctx, rec.ID)
+	n, err := rt.ForwardTarget(ctx, rec.ID)
 	if err != nil {
 		return nil, true, err
 	}
@@ -215,7 +215,7 @@ func AtPrimary[Q, R any](ctx context.Context, f Forwarder, q *Q, local func(cata
 	return WithPrimary(ctx, f.Router, rec.ID, func(primary *Remote) (*R, error) {
 		out, done, err := PassTo[R](ctx, f.Router, primary, rec, target.Procedure, q)
 		if done && member.Unreached(err) && target.Anywhere {
-			f.Router.log.Debug("owner of a volume not asked", "medium", rec.ID, "err", err)
+			f.Router.log.Debug("primary of a volume not asked", "medium", rec.ID, "err", err)
 			done = false
 		}
 		if done {

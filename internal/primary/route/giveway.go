@@ -93,10 +93,10 @@ func (rt *Router) resign(ctx context.Context, h *mediaset.Handle) {
 	}
 }
 
-// PlaceOf is OwnerOf for a caller that would open a medium which has no primary. If another server
+// PlaceOf is PrimaryOf for a caller that would open a medium which has no primary. If another server
 // is better connected than this one, PlaceOf returns that server, which opens the medium on demand.
 func (rt *Router) PlaceOf(ctx context.Context, id atoll.MediumID) (*Remote, error) {
-	if primary, err := rt.OwnerOf(ctx, id); err != nil || primary != nil {
+	if primary, err := rt.PrimaryOf(ctx, id); err != nil || primary != nil {
 		return primary, err
 	}
 	links, self := rt.cat.State().Links(), rt.session().ID()

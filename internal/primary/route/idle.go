@@ -28,16 +28,16 @@ func (u *linkUse) noteElsewhere() {
 	u.elsewhere = time.Now()
 }
 
-// Idle reports whether no server has lately sent a request to another, and no link is in doubt.
+// Idle reports whether no server has lately sent a request to another, and no link has lately failed.
 func (rt *Router) Idle() bool { return rt.probeWanted() == probeShort }
 
 // probeWanted returns the kind of probe that the use and the health of the links call for.
 func (rt *Router) probeWanted() probeKind {
-	u, st, doubted := &rt.use, rt.cat.State(), rt.links.doubted()
+	u, st, failedLately := &rt.use, rt.cat.State(), rt.links.failedLately()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	requests, forwarded := u.nodeRequests(), rt.leases.used.Swap(false)
-	if forwarded || doubted || requests != u.requests || u.here.IsZero() {
+	if forwarded || failedLately || requests != u.requests || u.here.IsZero() {
 		u.requests, u.here = requests, time.Now()
 	}
 	if time.Since(u.here) < idleAfter {

@@ -98,7 +98,7 @@ type meter struct {
 type limit struct {
 	name    string
 	counter *atomic.Int64
-	most    int64
+	allowed int64
 }
 
 func (m *meter) limit(t *testing.T, span time.Duration, limits []limit) {
@@ -108,8 +108,8 @@ func (m *meter) limit(t *testing.T, span time.Duration, limits []limit) {
 	time.Sleep(span)
 	for _, l := range limits {
 		t.Log(l.name, l.counter.Load())
-		if l.counter.Load() > l.most {
-			t.Errorf("%d %s in %v, want at most %d", l.counter.Load(), l.name, span, l.most)
+		if l.counter.Load() > l.allowed {
+			t.Errorf("%d %s in %v, want at most %d", l.counter.Load(), l.name, span, l.allowed)
 		}
 	}
 }

@@ -77,8 +77,8 @@ func (t *linkTable) down(address string) bool {
 	return t.scores[address].broken && t.scores[address].failing
 }
 
-// doubted reports whether a link has failed lately.
-func (t *linkTable) doubted() bool {
+// failedLately reports whether a link has failed lately.
+func (t *linkTable) failedLately() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range t.scores {

@@ -110,7 +110,7 @@ func (rt *Router) LeaveAll() {
 	}
 	notifyCtx, done := context.WithTimeout(ctx, successorWait)
 	if err := rt.session().SetDuty(notifyCtx, catalog.Duty{Leaving: true}); err != nil {
-		rt.log.Debug("others not told that this server leaves", "err", err)
+		rt.log.Debug("others not notified that this server leaves", "err", err)
 	}
 	done()
 	rt.handOverUsed(ctx)

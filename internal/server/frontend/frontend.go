@@ -7,7 +7,7 @@
 // A frontend gets its listeners from Env.Listen and applies their policy. It reaches a medium only
 // by Env.Router.Open and Env.Control, which both authorize. It serves what other servers
 // forward to it under an ALPN name of its own.
-// It names its client by api.WithOrigin, for the events that its calls of Env.Control leave. It tells Env.Events of any
+// It names its client by api.WithOrigin, for the events that its calls of Env.Control leave. It notifies Env.Events of any
 // other call that changes rights or replaces a medium's data.
 // Every gateway has a driver in the conformance suite, e2e/gateways.
 package frontend

@@ -15,10 +15,10 @@ func sharedRedundancy(m catalog.Medium, media map[atoll.MediumID]catalog.Medium)
 	if m.State != catalog.MediumLive {
 		return ""
 	}
-	least := m.Policy.Replicas
+	minReplicas := m.Policy.Replicas
 	for _, a := range m.Ancestors {
-		if ancestor, known := media[a.Medium]; known && ancestor.Policy.Replicas < least {
-			least, weakest = ancestor.Policy.Replicas, ancestor.Policy.Redundancy()
+		if ancestor, known := media[a.Medium]; known && ancestor.Policy.Replicas < minReplicas {
+			minReplicas, weakest = ancestor.Policy.Replicas, ancestor.Policy.Redundancy()
 		}
 	}
 	return weakest

@@ -232,7 +232,7 @@ func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, 
 	default:
 		return nil
 	}
-	if owner, err := s.volumes.PrimaryOf(ctx, rec.ID); err != nil || owner != nil || s.volumes.Has(rec.ID) || s.volumes.IsForced(rec.ID) {
+	if primary, err := s.volumes.PrimaryOf(ctx, rec.ID); err != nil || primary != nil || s.volumes.Has(rec.ID) || s.volumes.IsForced(rec.ID) {
 		return err // The medium's primary handles the defect.
 	}
 	return s.volumes.Borrow(ctx, rec, defectTimeout, func(ctx context.Context, o *mediaset.Handle) error {

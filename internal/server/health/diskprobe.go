@@ -37,12 +37,12 @@ func (s *Monitor) probeDisks(ctx context.Context) []*atollv1.Finding {
 	results := make([]chan *atollv1.Finding, len(targets))
 	for i, t := range targets {
 		results[i] = make(chan *atollv1.Finding, 1)
-		turn, _ := s.probes.LoadOrStore(t.path, make(chan struct{}, 1))
+		lock, _ := s.probes.LoadOrStore(t.path, make(chan struct{}, 1))
 		s.wg.Go(func() {
 			select {
-			case turn.(chan struct{}) <- struct{}{}:
+			case lock.(chan struct{}) <- struct{}{}:
 				results[i] <- probeDisk(t.name, t.path)
-				<-turn.(chan struct{})
+				<-lock.(chan struct{})
 			case <-ctx.Done():
 			}
 		})

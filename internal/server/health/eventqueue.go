@@ -87,7 +87,7 @@ func (q *eventQueue) nextWrite() <-chan struct{} {
 	return q.written
 }
 
-// changes returns the events that are not recorded yet, and that tell what a client has changed.
+// changes returns the events that are not recorded yet, and that say what a client has changed.
 func (q *eventQueue) changes() []catalog.Event {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -181,7 +181,7 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 }
 
 // lockAtRisk says why a locked version may need the unclaimed segments of a medium, and is empty if none can.
-// The catalog knows neither the medium nor its unclaimed clones, so their logs have to tell.
+// The catalog knows neither the medium nor its unclaimed clones, so their logs have to supply the answer.
 func lockAtRisk(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID) (string, error) {
 	st, unclaimed := cat.State(), []atoll.MediumID{id}
 	for key := range st.Defects {

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// classPass is how many media one pass looks at, and classTime bounds the visit of one.
+	// classPass is how many media one pass looks at, and classTime bounds the work on one.
 	classPass = 256
 	classTime = 30 * time.Second
-	// classAgain is the pause after a visit that was of no use. It doubles with each further one, up to
+	// classAgain is the pause after an attempt that was of no use. It doubles with each further one, up to
 	// classLongest. A change of the nodes ends it.
 	classAgain   = time.Minute
 	classLongest = time.Hour
@@ -30,7 +30,7 @@ type classMover struct {
 	w      *Worker
 	after  string                   // The round continues after this name.
 	layout uint32                   // layout is the State.ClassLayout for which paused holds.
-	paused map[atoll.MediumID]pause // The last visit of these media was of no use.
+	paused map[atoll.MediumID]pause // The last attempt on these media was of no use.
 
 	found bool      // This round has met a medium with a class or compression.
 	rest  time.Time // In a cluster without classes, no round begins before this time.
@@ -48,7 +48,7 @@ func (w *Worker) moveClasses(ctx context.Context) {
 	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})
 }
 
-// pass visits those of the next media that need it.
+// pass moves the data of those of the next media that need it.
 func (c *classMover) pass(ctx context.Context) error {
 	media, err := c.w.cat.Media(ctx, c.after, classPass)
 	if err != nil {
@@ -71,11 +71,11 @@ func (c *classMover) pass(ctx context.Context) error {
 		return err
 	}
 	for _, m := range media {
-		if !c.w.leads() || !needsVisit(st, layout, m.Policy, heads[m.ID], time.Now()) {
+		if !c.w.leads() || !needsMove(st, layout, m.Policy, heads[m.ID], time.Now()) {
 			delete(c.paused, m.ID)
 			continue
 		}
-		if err := c.visit(ctx, m); err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) && !errors.Is(err, atoll.ErrNotExist) {
+		if err := c.moveData(ctx, m); err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) && !errors.Is(err, atoll.ErrNotExist) {
 			c.w.log.Warn("data of a closed medium not moved to its disk class; retrying", "medium", m.ID, "err", err)
 		}
 	}
@@ -95,9 +95,9 @@ func (c *classMover) advance(media []catalog.Medium) {
 	c.after, c.found = "", false
 }
 
-// needsVisit reports whether a medium is closed, may have data that belongs on another class by now, and has
+// needsMove reports whether a medium is closed, may have data that belongs on another class by now, and has
 // a class that can take it.
-func needsVisit(st *catalog.State, layout uint32, p catalog.Policy, h catalog.Head, now time.Time) bool {
+func needsMove(st *catalog.State, layout uint32, p catalog.Policy, h catalog.Head, now time.Time) bool {
 	_, open := st.Processes[h.Process]
 	_, inDoubt := st.Defects[catalog.DefectKey{Medium: h.Medium, Code: catalog.DefectInDoubt}]
 	if open || inDoubt || h.Epoch == 0 {
@@ -129,7 +129,7 @@ func targetsOf(st *catalog.State, p catalog.Policy) (can targets) {
 	return can
 }
 
-// pause keeps a medium from being visited.
+// pause keeps a medium from being opened again.
 type pause struct {
 	until   time.Time
 	length  time.Duration
@@ -139,7 +139,7 @@ type pause struct {
 // holds reports whether the pause is in force.
 func (p pause) holds(can targets, now time.Time) bool { return can == p.targets && now.Before(p.until) }
 
-// next returns the pause after another useless visit.
+// next returns the pause after another useless attempt.
 func (p pause) next(can targets, now time.Time) pause {
 	length := classAgain
 	if can == p.targets {
@@ -164,8 +164,8 @@ func writableNodes(st *catalog.State, class string, part float64) (count int) {
 	return count
 }
 
-// visit keeps a medium open while its data moves, unless another server wants it.
-func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
+// moveData keeps a medium open while its data moves, unless another server wants it.
+func (c *classMover) moveData(ctx context.Context, rec catalog.Medium) error {
 	if p, err := c.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || p != nil || c.w.volumes.Has(rec.ID) || c.w.volumes.IsForced(rec.ID) {
 		return err
 	}

@@ -46,13 +46,13 @@ func TestNeedsVisit(t *testing.T) {
 		}
 		h := catalog.Head{Epoch: 1, Summary: &catalog.Summary{Classes: catalog.ClassSummary{Layout: st.ClassLayout(), Due: now.Add(time.Minute)}}}
 		c.edit(world{st, &h})
-		if got := needsVisit(st, st.ClassLayout(), policy, h, now); got != c.want {
+		if got := needsMove(st, st.ClassLayout(), policy, h, now); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
 }
 
-// The pause doubles with each useless visit, and ends when a class can take data again.
+// The pause doubles with each useless attempt, and ends when a class can take data again.
 func TestPauseAfterUselessVisits(t *testing.T) {
 	now, can := time.Now(), targets{replicas: true}
 	var p pause

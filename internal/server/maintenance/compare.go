@@ -21,7 +21,7 @@ import (
 
 // A catalog that was restored from a backup is older than what the nodes hold. Before
 // any medium is opened, the elected controller asks every node for all it has, finds in
-// the logs of the media how they were last, and enters that: owners' epochs go on above
+// the logs of the media how they were last, and enters that: primaries' epochs go on above
 // all that were ever used, segments' numbers above all that are there, media that were
 // made since the backup get their records back, copysets the members that hold their
 // segments. Nothing is deleted on the way.
@@ -34,8 +34,8 @@ type comparer struct {
 	said       string
 }
 
-// compareAtOnce is how many media are looked for at a time.
-const compareAtOnce = 8
+// compareWorkers is how many media are looked for at a time.
+const compareWorkers = 8
 
 // run tries once; it is called every few seconds while the catalog is not compared.
 func (c *comparer) run(ctx context.Context) {
@@ -119,16 +119,16 @@ func (c *comparer) gathered(st *catalog.State, found map[atoll.MediumID]medium.F
 	if len(missing) == 0 && up > 0 {
 		return nil
 	}
-	least := atoll.MaxCopies
+	minReplicas := atoll.MaxCopies
 	for n := range st.Copies {
-		least = min(least, n)
+		minReplicas = min(minReplicas, n)
 	}
 	for _, f := range found {
 		if f.Record != nil {
-			least = min(least, f.Record.Policy.Replicas)
+			minReplicas = min(minReplicas, f.Record.Policy.Replicas)
 		}
 	}
-	if up > 0 && len(missing)+countGivenUp(st) < least-1 && c.waitedForNodes() && !anythingReverted(st) {
+	if up > 0 && len(missing)+countGivenUp(st) < minReplicas-1 && c.waitedForNodes() && !anythingReverted(st) {
 		return nil
 	}
 	slices.Sort(missing)
@@ -268,7 +268,7 @@ func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var errs []error
-	for range compareAtOnce {
+	for range compareWorkers {
 		wg.Go(func() {
 			for id := range todo {
 				f, err := c.findOne(ctx, id, inv.media[id])

@@ -100,7 +100,7 @@ func findShards(ctx context.Context, nodes *stream.Nodes, st *catalog.State, seg
 	const samples = 1 << 10
 	sampled := map[[2]uint32]bool{}
 	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(compareAtOnce)
+	all.SetLimit(compareWorkers)
 	for i, s := range segs {
 		set, rec := st.CopysetOf(s.ID), found[s.ID.Medium].Record
 		moved := slices.ContainsFunc(s.Holders, func(id atoll.NodeID) bool { return !slices.Contains(set.Nodes, id) })

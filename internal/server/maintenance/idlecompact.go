@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	idleEvery = 15 * time.Second // The leader lists the closed media with garbage this often.
-	idleVisit = time.Hour        // A visit ends after this time, and a later one continues it.
-	idleKept  = 24 * time.Hour   // A medium that reports no garbage for this long is forgotten.
+	idleEvery   = 15 * time.Second // The leader lists the closed media with garbage this often.
+	idleTimeout = time.Hour        // An attempt ends after this time, and a later one continues it.
+	idleKept    = 24 * time.Hour   // A medium that reports no garbage for this long is forgotten.
 )
 
 // idleCompactor opens the closed media whose garbage exceeds volume.GarbageShare, while this server is idle. Open ones
@@ -25,14 +25,14 @@ const (
 type idleCompactor struct {
 	w      *Worker
 	media  map[atoll.MediumID]*closedGarbage
-	failed failedVisits
+	failed compactionFailures
 }
 
 // closedGarbage is what the leader remembers of a medium that has reported garbage.
 type closedGarbage struct {
 	seen     time.Time // The medium last had a report at this time.
-	accepted int64     // This much garbage was below the share, or was left by a complete visit.
-	pause    pause     // The pause is zero unless a visit is pending.
+	accepted int64     // This much garbage was below the share, or was left by a complete compaction.
+	pause    pause     // The pause is zero unless an attempt is pending.
 }
 
 // due takes a report, and returns whether it has differed from the accepted one for long enough.
@@ -49,11 +49,11 @@ func (g *closedGarbage) due(bytes int64, now time.Time) bool {
 
 // compactIdle runs an idleCompactor while this process leads.
 func (w *Worker) compactIdle(ctx context.Context) {
-	c := &idleCompactor{w: w, media: map[atoll.MediumID]*closedGarbage{}, failed: failedVisits{}}
+	c := &idleCompactor{w: w, media: map[atoll.MediumID]*closedGarbage{}, failed: compactionFailures{}}
 	w.opts.Jobs.Every(ctx, idleEvery, periodic.Job{Name: "check closed media for garbage", If: w.leadsVerified, Run: c.pass})
 }
 
-// pass visits the media that are due.
+// pass compacts the media that are due.
 func (c *idleCompactor) pass(ctx context.Context) error {
 	w := c.w
 	garbage, err := w.cat.Garbage(ctx)
@@ -70,7 +70,7 @@ func (c *idleCompactor) pass(ctx context.Context) error {
 		if !g.due(garbage[id], time.Now()) || !w.leads() || !w.opts.Quotas.Pool().Idle() || w.opts.Quotas.ShortOfSpace() {
 			continue
 		}
-		left, err := c.visit(ctx, id, garbage[id])
+		left, err := c.compact(ctx, id, garbage[id])
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -85,17 +85,17 @@ func (c *idleCompactor) pass(ctx context.Context) error {
 			c.failed.note(w, id, err)
 		}
 	}
-	maps.DeleteFunc(c.failed, func(id atoll.MediumID, _ failedVisit) bool { return garbage[id] == 0 })
+	maps.DeleteFunc(c.failed, func(id atoll.MediumID, _ compactionFailure) bool { return garbage[id] == 0 })
 	return c.failed.lasting(ctx, w)
 }
 
-// postponed reports whether a visit has given way to other work or run out of time, which is no failure.
+// postponed reports whether an attempt has given way to other work or run out of time, which is no failure.
 func postponed(err error) bool {
 	return errors.Is(err, atoll.ErrBusy) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// visit compacts a closed medium that reports garbage, unless that is too little, and returns what is left.
-func (c *idleCompactor) visit(ctx context.Context, id atoll.MediumID, garbage int64) (left int64, err error) {
+// compact compacts a closed medium that reports garbage, unless that is too little, and returns what is left.
+func (c *idleCompactor) compact(ctx context.Context, id atoll.MediumID, garbage int64) (left int64, err error) {
 	w := c.w
 	rec, err := w.cat.Medium(ctx, id)
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *idleCompactor) visit(ctx context.Context, id atoll.MediumID, garbage in
 	if rec.State != catalog.MediumLive || inUse || inDoubt || writableNodes(st, "", 1) < rec.Policy.Replicas {
 		return garbage, atoll.ErrBusy
 	}
-	err = w.volumes.Borrow(ctx, rec, idleVisit, func(ctx context.Context, o *mediaset.Handle) error {
+	err = w.volumes.Borrow(ctx, rec, idleTimeout, func(ctx context.Context, o *mediaset.Handle) error {
 		err := o.Volume().CompactIdle(ctx)
 		garbage = o.Volume().Reclaimable()
 		return err

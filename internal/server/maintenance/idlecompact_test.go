@@ -14,7 +14,7 @@ func TestAcceptedGarbageIsNotDue(t *testing.T) {
 		g := closedGarbage{accepted: 800}
 		first, later := g.due(bytes, now), g.due(bytes, now.Add(volume.IdlePeriod))
 		if first || later != want {
-			t.Errorf("%d bytes after 800: due at once %v, later %v", bytes, first, later)
+			t.Errorf("%d bytes after 800: due immediately %v, later %v", bytes, first, later)
 		}
 	}
 }

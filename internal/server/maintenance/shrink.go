@@ -113,9 +113,9 @@ func reaped(ctx context.Context, o *mediaset.Handle) error {
 	})
 }
 
-// settleTime is how long a medium must not have changed to count as compacted: a
+// quietTime is how long a medium must not have changed to count as compacted: a
 // dropped segment is removed some time later.
-const settleTime = 3 * time.Second
+const quietTime = 3 * time.Second
 
 // compacted waits until compaction finds nothing more, and returns the bytes that the medium occupies. done
 // is false if compaction made progress but ran out of time.
@@ -127,7 +127,7 @@ func compacted(ctx context.Context, o *mediaset.Handle) (taken int64, done bool)
 		if st.Taken != last || st.Dropped > 0 || len(o.Medium().Victims(1)) > 0 {
 			last, since = st.Taken, time.Now()
 		}
-		done = time.Since(since) >= settleTime
+		done = time.Since(since) >= quietTime
 		return done
 	})
 	taken = o.Medium().Stats().Taken

@@ -51,7 +51,7 @@ type Tender struct {
 	pins   time.Duration // pinsEvery, less in a demo
 	shrunk map[atoll.MediumID]*visit
 	Cared  map[atoll.MediumID]time.Time // last visits of closed volumes
-	failed failedVisits
+	failed compactionFailures
 	after  string // where the round of those is
 
 	drained   map[atoll.MediumID]time.Time // last visits of closed media with garbage
@@ -62,7 +62,7 @@ type Tender struct {
 // NewTender returns a tender that remembers no visits.
 func NewTender(w *Worker) *Tender {
 	t := &Tender{w: w, pins: pinsEvery, shrunk: map[atoll.MediumID]*visit{}, Cared: map[atoll.MediumID]time.Time{}}
-	t.drained, t.failed = map[atoll.MediumID]time.Time{}, failedVisits{}
+	t.drained, t.failed = map[atoll.MediumID]time.Time{}, compactionFailures{}
 	if w.opts.Demo {
 		t.pins = tendEvery
 	}

@@ -89,11 +89,11 @@ func (svc *clusterService) setNodeClass(ctx context.Context, r *atollv1.SetNodeR
 }
 
 // inheritLabel gives the disk that replaces a node that node's label, unless it has one.
-func (svc *clusterService) inheritLabel(ctx context.Context, old, heir catalog.Node) error {
-	if old.Label == "" || heir.ID == 0 || heir.Label != "" {
+func (svc *clusterService) inheritLabel(ctx context.Context, old, replacement catalog.Node) error {
+	if old.Label == "" || replacement.ID == 0 || replacement.Label != "" {
 		return nil
 	}
-	return svc.cat.SetNodeLabel(ctx, heir.ID, old.Label)
+	return svc.cat.SetNodeLabel(ctx, replacement.ID, old.Label)
 }
 
 // classSpaces returns the capacity by class. It is empty while all nodes are alike and no class is asked for.

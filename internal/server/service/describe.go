@@ -185,7 +185,7 @@ func idleCopysets(h catalog.Head) []catalog.CopysetUse {
 	return nil
 }
 
-// addIdleHealth grades a medium anew if its head has its copysets.
+// addIdleHealth grades a medium again if its head has its copysets.
 func (ds *describer) addIdleHealth(v *atollv1.Volume, h catalog.Head) {
 	if sets := idleCopysets(h); sets != nil {
 		v.Health = string(ds.mediaJudge().Judge(controller.MediumFacts{

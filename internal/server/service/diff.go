@@ -44,7 +44,7 @@ func (svc *versionService) Diff(ctx context.Context, r *atollv1.DiffRequest, out
 	if err != nil {
 		return err
 	}
-	if c, err := svc.router.Owner(ctx, rec.ID); err != nil {
+	if c, err := svc.router.ForwardTarget(ctx, rec.ID); err != nil {
 		return err
 	} else if c != nil {
 		return relayDiff(ctx, c.Client, r, send)

@@ -34,7 +34,7 @@ func (svc *volumeService) FreezeVolume(ctx context.Context, r *atollv1.FreezeVol
 	}
 	ctx, cancel := svc.untilStopping(ctx)
 	defer cancel()
-	if primary, err := svc.router.Owner(ctx, rec.ID); err != nil {
+	if primary, err := svc.router.ForwardTarget(ctx, rec.ID); err != nil {
 		return nil, err
 	} else if primary != nil {
 		return primary.Volumes.FreezeVolume(api.Forwarding(ctx), r)
@@ -76,7 +76,7 @@ func (svc *volumeService) WatchFreeze(ctx context.Context, r *atollv1.WatchFreez
 	}
 	ctx, cancel := svc.untilStopping(ctx)
 	defer cancel()
-	if primary, err := svc.router.Owner(ctx, rec.ID); err != nil {
+	if primary, err := svc.router.ForwardTarget(ctx, rec.ID); err != nil {
 		return nil, err
 	} else if primary != nil {
 		return primary.Volumes.WatchFreeze(api.Forwarding(ctx), r)

@@ -138,7 +138,7 @@ func (svc *namespaceService) GetEntry(ctx context.Context, r *atollv1.GetEntryRe
 	if err != nil || e.Medium == nil || out.InUse {
 		return out, err
 	}
-	if c, err := svc.router.Owner(ctx, e.Medium.ID); err == nil && c != nil {
+	if c, err := svc.router.ForwardTarget(ctx, e.Medium.ID); err == nil && c != nil {
 		if far, err := c.Names.GetEntry(api.Forwarding(ctx), r); err == nil {
 			out.InUse = far.InUse
 		}
@@ -252,7 +252,7 @@ func (svc *namespaceService) freeTarget(ctx context.Context, name string) error 
 	if err := manage.RefuseInMirror(svc.cat, rec); err != nil {
 		return err
 	}
-	if c, err := svc.router.OwnerOf(ctx, rec.ID); err != nil {
+	if c, err := svc.router.PrimaryOf(ctx, rec.ID); err != nil {
 		return err
 	} else if c != nil {
 		_, err := c.Trash.MoveToTrash(api.Forwarding(ctx), &atollv1.MoveToTrashRequest{Name: name})

@@ -17,7 +17,7 @@ func (svc *volumeService) RecoverVolume(ctx context.Context, r *atollv1.RecoverV
 	if err != nil {
 		return nil, err
 	}
-	if n, err := svc.router.OwnerOf(ctx, rec.ID); err != nil || n != nil {
+	if n, err := svc.router.PrimaryOf(ctx, rec.ID); err != nil || n != nil {
 		if err == nil {
 			err = fmt.Errorf("volume %q is open on server %s and needs no recovery: %w", r.Name, n.Process.Host, atoll.ErrInvalid)
 		}

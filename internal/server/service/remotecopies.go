@@ -138,7 +138,7 @@ func (svc *remoteService) findVersionNumber(ctx context.Context, text string) (c
 	if err != nil || spec.IsZero() {
 		return rec, 0, err
 	}
-	if err := svc.media.Settled(ctx, rec.ID); err != nil {
+	if err := svc.media.AwaitVersions(ctx, rec.ID); err != nil {
 		return rec, 0, err
 	}
 	view, err := medium.OpenView(ctx, svc.media.MediumOptions(), rec.ID, spec)

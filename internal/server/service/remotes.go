@@ -307,7 +307,7 @@ func (svc *remoteService) ListRemotes(context.Context, *atollv1.ListRemotesReque
 	return out, nil
 }
 
-// copyState converts a record to its message. It leaves out the text of an error, which may tell a
+// copyState converts a record to its message. It leaves out the text of an error, which may show a
 // medium's owner about the store.
 func copyState(remote string, c catalog.RemoteCopy, now time.Time) *atollv1.CopyState {
 	out := &atollv1.CopyState{

@@ -14,7 +14,7 @@ import (
 // maxAccessLines bounds the lines about each kind of access.
 const maxAccessLines = 1000
 
-// capLines cuts a list to maxAccessLines, and says so. all tells where the rest is.
+// capLines cuts a list to maxAccessLines, and says so. all says where the rest is.
 func capLines(lines []string, all string) []string {
 	if more := len(lines) - maxAccessLines; more > 0 {
 		return append(lines[:maxAccessLines], fmt.Sprintf("%d more; %s", more, all))
@@ -23,7 +23,7 @@ func capLines(lines []string, all string) []string {
 }
 
 // describeAccess lists the users, grants, access keys, certificates and public buckets. After a restore of the
-// metadata nothing tells which of them had ended.
+// metadata nothing shows which of them had ended.
 func (svc *clusterService) describeAccess(ctx context.Context) ([]string, error) {
 	users, err := svc.cat.Users(ctx)
 	if err != nil {

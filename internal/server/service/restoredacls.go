@@ -66,7 +66,7 @@ func (svc *versionService) restoreWithACLs(ctx context.Context, rec catalog.Medi
 	})
 }
 
-// blockUnknownACLs comes before the restore of a bucket whose present state cannot be read. It returns what to tell of that.
+// blockUnknownACLs comes before the restore of a bucket whose present state cannot be read. It returns what to report about that.
 func (svc *versionService) blockUnknownACLs(ctx context.Context, rec catalog.Medium) (losses []string, err error) {
 	if !s3.AllowsPublicObjects(settings.BucketRules.Of(rec)) {
 		return nil, nil

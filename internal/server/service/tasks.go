@@ -37,7 +37,7 @@ type task struct {
 	}
 }
 
-// progress tells how far the task is.
+// progress reports how far the task is.
 func (t *task) progress(done, total int64) {
 	t.mu.Lock()
 	t.mu.done, t.mu.total = done, total

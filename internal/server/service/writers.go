@@ -19,7 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/primary/route"
 )
 
-// A plain NBD client that has written to a volume caches what it believes to be there, and cannot be told of a restore
+// A plain NBD client that has written to a volume caches what it believes to be there, and cannot be notified of a restore
 // or a shrink. So these need a confirmation, and then fail the client's later requests. To close its connection would
 // not do: QEMU would reconnect and go on.
 

@@ -129,8 +129,8 @@ func (m *model) finish() (moving bool) {
 	return moving
 }
 
-// settle carries plans out until one from fresh reports wants nothing, and returns that.
-func (m *model) settle() repairPlan {
+// converge carries plans out until one from fresh reports wants nothing, and returns that.
+func (m *model) converge() repairPlan {
 	quiet := true
 	for range 2000 {
 		m.report(quiet)
@@ -193,7 +193,7 @@ func TestFourthServerTakesItsShare(t *testing.T) {
 		m := newModel(t, seed, 1000, 1000, 1000)
 		m.write(840)
 		m.add("", 1000)
-		m.settle()
+		m.converge()
 		m.wantEven()
 		if m.copied < 590 || m.copied > 630 || len(m.st.Copysets) > 64 {
 			t.Errorf("%d segments were copied for a share of 630, in %d copysets", m.copied, len(m.st.Copysets))
@@ -214,7 +214,7 @@ func TestUnequalDisksEvenOut(t *testing.T) {
 			m.report(true)
 			before, gained := maps.Clone(m.st.Nodes), 0
 			m.copied = 0
-			m.settle()
+			m.converge()
 			m.wantEven()
 			for id, n := range m.st.Nodes {
 				gained += int(max(before[id].Report.Free-n.Report.Free, 0) / modelSegment)
@@ -243,7 +243,7 @@ func TestRepairSpreadsAndFillsNoDisk(t *testing.T) {
 		} else {
 			change(m.st, 3, func(n *catalog.Node) { n.State = catalog.NodeDraining })
 		}
-		stuck := len(m.settle().Stuck) > 0
+		stuck := len(m.converge().Stuck) > 0
 		if space*90/100 >= 650 && (stuck || refusal != nil) || space*93/100 < 650 && (!stuck || !errors.Is(refusal, atoll.ErrNoSpace)) {
 			t.Errorf("with disks for %d segments: stuck %v, drain %v", space, stuck, refusal)
 		}
@@ -258,7 +258,7 @@ func TestNearlyFullClusterReplacesADisk(t *testing.T) {
 	m.write(940)
 	m.add("h3", 1000)
 	down(m.st, 3, time.Hour)
-	if len(m.settle().Stuck) > 0 || m.copied != 940 {
+	if len(m.converge().Stuck) > 0 || m.copied != 940 {
 		t.Errorf("%d of 940 segments were copied", m.copied)
 	}
 }
@@ -349,7 +349,7 @@ func TestGrowthKeepsRecordsFew(t *testing.T) {
 		for len(m.st.Nodes) < 100 {
 			m.add("", 400)
 		}
-		m.settle()
+		m.converge()
 		m.wantEven()
 		t.Logf("%d copysets", len(m.st.Copysets))
 		if len(m.st.Copysets) > 600 {
@@ -370,7 +370,7 @@ func TestSplitsAreFoundAgain(t *testing.T) {
 		for range 4 {
 			m.add("", 300)
 		}
-		m.settle()
+		m.converge()
 		var segs []FoundSegment
 		for id, list := range m.segs {
 			for _, seg := range list {

@@ -145,7 +145,7 @@ func (r *repairer) returnToClass() {
 				continue
 			}
 			stay := others(set.Nodes, old)
-			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, r.leastMove(set, n)) })
+			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, r.minMove(set, n)) })
 			if len(own) > 0 {
 				r.startAmong(want{set, old, catalog.MoveClass, len(set.Nodes)}, stay, own)
 				break
@@ -164,9 +164,9 @@ func (h *judge) classes() {
 	if len(h.st.Classes) == 0 {
 		return
 	}
-	p, told := newPlacer(slices.Collect(maps.Values(h.st.Nodes)), nil), map[string]bool{}
+	p, reported := newPlacer(slices.Collect(maps.Values(h.st.Nodes)), nil), map[string]bool{}
 	for _, need := range h.st.ClassNeeds() {
-		told[need.Class] = told[need.Class] || h.classNeed(p, need)
+		reported[need.Class] = reported[need.Class] || h.classNeed(p, need)
 	}
 	outside := map[string]int{}
 	for _, set := range h.st.Copysets {

@@ -51,8 +51,8 @@ func placeSets(st *catalog.State) {
 	}
 }
 
-// settleRepairs carries out plans until none has a move but for balance, and shows each move to see.
-func settleRepairs(t *testing.T, st *catalog.State, see func(startMove)) {
+// finishRepairs carries out plans until none has a move but for balance, and shows each move to see.
+func finishRepairs(t *testing.T, st *catalog.State, see func(startMove)) {
 	t.Helper()
 	for range 100 {
 		p := planRepair(st, noon, 0)
@@ -155,7 +155,7 @@ func TestMovesByClass(t *testing.T) {
 				}
 			}
 		}
-		settleRepairs(t, st, see)
+		finishRepairs(t, st, see)
 		before, nodes := maps.Clone(st.Copysets), maps.Clone(st.Nodes)
 		ssds := ofClass(newPlacer(slices.Collect(maps.Values(st.Nodes)), nil).nodes, "ssd")
 		victim, fate := ssds[rng.IntN(len(ssds))].ID, rng.IntN(3)
@@ -167,7 +167,7 @@ func TestMovesByClass(t *testing.T) {
 		default:
 			change(st, victim, func(n *catalog.Node) { n.Label = "hdd" })
 		}
-		settleRepairs(t, st, see)
+		finishRepairs(t, st, see)
 		for id, s := range st.Copysets {
 			mustLeave := fate < 2 || before[id].Class != "" && MayUseClass(st, need) == nil
 			if mustLeave && slices.Contains(s.Nodes, victim) || hostsOf(st, s.Nodes) < 3 {
@@ -175,7 +175,7 @@ func TestMovesByClass(t *testing.T) {
 			}
 		}
 		st.Nodes = nodes
-		settleRepairs(t, st, see)
+		finishRepairs(t, st, see)
 		for id, s := range st.Copysets {
 			if st.CountInClass(before[id].Nodes, "ssd") == 3 && st.CountInClass(s.Nodes, "ssd") != 3 {
 				t.Fatalf("seed %d: copyset %v stays %v", seed, before[id].Nodes, s.Nodes)

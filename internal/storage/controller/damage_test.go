@@ -19,7 +19,7 @@ func TestKnownDamageCountsAsMissing(t *testing.T) {
 		t.Errorf("the cluster is %s, and %s", h.Grade, got)
 	}
 	if !CanRead(st, []atoll.NodeID{2}, 0) {
-		t.Error("one damaged replica has cast doubt on the node's others")
+		t.Error("one damaged replica has made the node's others suspect")
 	}
 	judge := func(id atoll.MediumID) Verdict {
 		return NewMediaJudge(st).Judge(MediumFacts{ID: id, Replicas: 3, Copysets: []catalog.CopysetUse{{ID: 1}}})

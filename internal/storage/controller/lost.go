@@ -58,8 +58,8 @@ func LossOf(st *catalog.State, id atoll.MediumID) (p catalog.Problem, lost bool)
 // forced recovery opens it.
 func NeverOpens(st *catalog.State, id atoll.MediumID) bool {
 	_, lost := LossOf(st, id)
-	doubt, inDoubt := st.Defects[catalog.DefectKey{Medium: id, Code: catalog.DefectInDoubt}]
-	return lost && inDoubt && !doubt.Forcible && doubt.Detail != FixFullDisks && OnlyRemovedAreMissing(st)
+	defect, inDoubt := st.Defects[catalog.DefectKey{Medium: id, Code: catalog.DefectInDoubt}]
+	return lost && inDoubt && !defect.Forcible && defect.Detail != FixFullDisks && OnlyRemovedAreMissing(st)
 }
 
 // describeLoss says what became of a medium with DefectLost, and what ends the problem.

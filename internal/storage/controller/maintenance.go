@@ -17,7 +17,7 @@ type Absence struct {
 	Warnings  []string // It would go on, with less in reserve.
 }
 
-// JudgeAbsence tells whether the cluster can spare a host, while those in maintenance are away too.
+// JudgeAbsence reports whether the cluster can spare a host, while those in maintenance are away too.
 // voters are the servers whose etcd members vote; there are none with an external etcd. minReplicas is as in Availability.
 func JudgeAbsence(st *catalog.State, host string, voters []string, minReplicas int) (a Absence) {
 	rest := without(st, func(h string) bool { return h == host || st.Maintenance.Has(h) })
@@ -50,7 +50,7 @@ func (a *Absence) judgeQuorum(rest *catalog.State, voters []string) {
 	}
 	// Probes do not cover etcd's port, but a controller reports that it is cut off there.
 	cutOff := func(p *catalog.Process) bool { return slices.ContainsFunc(p.Problems, hasCode("controller-cut-off")) }
-	linked := mostLinked(slices.DeleteFunc(slices.Collect(maps.Values(running)), cutOff))
+	linked := maxLinked(slices.DeleteFunc(slices.Collect(maps.Values(running)), cutOff))
 	switch {
 	case len(voters) == 0:
 	case len(running) <= len(voters)/2:
@@ -60,14 +60,14 @@ func (a *Absence) judgeQuorum(rest *catalog.State, voters []string) {
 	}
 }
 
-// mostLinked returns the size of the largest group of servers that all reach each other. It tries
+// maxLinked returns the size of the largest group of servers that all reach each other. It tries
 // every group, which suits the few controllers.
-func mostLinked(servers []*catalog.Process) (most int) {
+func maxLinked(servers []*catalog.Process) (size int) {
 	for i, p := range servers {
 		peers := slices.DeleteFunc(slices.Clone(servers[i+1:]), func(q *catalog.Process) bool { return !p.Linked(q) })
-		most = max(most, 1+mostLinked(peers))
+		size = max(size, 1+maxLinked(peers))
 	}
-	return most
+	return size
 }
 
 // judgeGateways is judgeData for the gateway that is best off, with the nodes that it cannot reach as down.

@@ -84,12 +84,12 @@ func diskOf(n catalog.Node) string {
 
 // listNames joins a few names as a sentence does, and counts the rest.
 func listNames(names []string) string {
-	const most = 4
+	const maxNames = 4
 	switch n := len(names); {
 	case n < 2:
 		return strings.Join(names, "")
-	case n > most:
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most-1], ", "), n-most+1)
+	case n > maxNames:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames-1], ", "), n-maxNames+1)
 	default:
 		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
 	}

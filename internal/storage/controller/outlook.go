@@ -146,11 +146,11 @@ func isGateway(p catalog.Process) bool { return slices.Contains(p.Roles, gateway
 // too few nodes for writes, or data that cannot be read.
 func indispensable(st *catalog.State, voters []string, minReplicas int) []string {
 	needed := map[string]bool{}
-	require := func(least int, hosts []string) { // A host is listed once for each thing that it provides.
+	require := func(minCount int, hosts []string) { // A host is listed once for each thing that it provides.
 		count := map[string]int{}
 		for _, host := range hosts {
 			count[host]++
-			if len(hosts)-count[host] < least {
+			if len(hosts)-count[host] < minCount {
 				needed[host] = true
 			}
 		}

@@ -15,7 +15,7 @@ func (h *judge) retired() {
 			continue
 		}
 		name := h.st.ServerName(c.Server)
-		fix := fmt.Sprintf(`if it is gone for good: "atoll certificate revoke %s"`, name)
+		fix := fmt.Sprintf(`if it is permanently gone: "atoll certificate revoke %s"`, name)
 		if h.st.RolesOf(c.Server).Running {
 			fix = fmt.Sprintf(`stop it, and its certificate is revoked; to keep it as a gateway: "atoll host undrain %s"`, c.Host)
 		}

@@ -23,13 +23,13 @@ func ProcessorProblems(host string, wait time.Duration) []catalog.Problem {
 	if wait < noteWait {
 		return nil
 	}
-	severity, least := note, noteWait
+	severity, minWait := note, noteWait
 	if wait >= degradedWait {
-		severity, least = degraded, degradedWait
+		severity, minWait = degraded, degradedWait
 	}
 	return []catalog.Problem{{
 		Code: codeProcessorSaturated, Severity: severity, Object: host,
-		Text: fmt.Sprintf("the processor of server %s is saturated: work waits %v or longer for it", host, least),
+		Text: fmt.Sprintf("the processor of server %s is saturated: work waits %v or longer for it", host, minWait),
 		Fix:  `give the server more cores or a higher CPU limit, or stop other programs there; or ` + fixLoad + `, or pass them to other servers with "atoll move"`,
 	}}
 }

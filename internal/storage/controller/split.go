@@ -32,23 +32,23 @@ func (r *repairer) divisible(set catalog.Copyset) bool {
 	return allowed && size.Bytes > 0 && !size.Single
 }
 
-// leastMove returns the space that a node needs to take a set, or a part of it that is worth a move.
-func (r *repairer) leastMove(set catalog.Copyset, to catalog.Node) int64 {
+// minMove returns the space that a node needs to take a set, or a part of it that is worth a move.
+func (r *repairer) minMove(set catalog.Copyset, to catalog.Node) int64 {
 	if r.divisible(set) {
 		return min(r.space.toCopy(set, to.ID), unit(to)/gapShare)
 	}
 	return r.space.toCopy(set, to.ID)
 }
 
-// fits reports whether a node has the space for leastMove.
+// fits reports whether a node has the space for minMove.
 func (r *repairer) fits(set catalog.Copyset, to catalog.Node) bool {
-	return r.leastMove(set, to) <= max(r.space.spare(to), 0)
+	return r.minMove(set, to) <= max(r.space.spare(to), 0)
 }
 
 // split plans to divide a set into parts of at most limit bytes on average.
 func (r *repairer) split(set catalog.Copyset, limit int64) {
-	halvings, most := 1, min(maxHalvings, catalog.MaxSplitDepth-set.Depth())
-	for halvings < most && r.space.sizes[set.ID].Bytes>>halvings > limit {
+	halvings, allowed := 1, min(maxHalvings, catalog.MaxSplitDepth-set.Depth())
+	for halvings < allowed && r.space.sizes[set.ID].Bytes>>halvings > limit {
 		halvings++
 	}
 	if len(r.out.Split) < splitsPerPlan {

@@ -57,7 +57,7 @@ func TestGrowthRepairDisk(t *testing.T) {
 		withDrain(t, func(d *drain) {
 			listed := d.fill(size)
 			defer d.run().Close()
-			stat, err := d.Node(d.heir).Stat(d.t.Context())
+			stat, err := d.Node(d.replacement).Stat(d.t.Context())
 			if err != nil || !d.finished() || stat.Segments < size {
 				d.t.Errorf("%d of %d segments are repaired, %v", stat.Segments, size, err)
 			}
@@ -87,13 +87,13 @@ func TestWaitingMoveListsFullDiskRarely(t *testing.T) {
 		node := &listedNode{Node: d.Node(id)}
 		d.owner.Nodes.AddLocal(id, node)
 		d.Report(id, catalog.NodeReport{Total: 1 << 40, Free: 1 << 39, Segments: 300_000})
-		_, err := d.owner.Catalog.StartMove(d.t.Context(), d.set, catalog.Move{Old: id, New: d.heir, Why: catalog.MoveDrain})
+		_, err := d.owner.Catalog.StartMove(d.t.Context(), d.set, catalog.Move{Old: id, New: d.replacement, Why: catalog.MoveDrain})
 		d.must(err)
-		h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.heir: d.Node(d.heir)} }})
+		h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.replacement: d.Node(d.replacement)} }})
 		defer h.Close()
 		time.Sleep(time.Minute)
-		if node.lists.Load() > 20 || !d.holds(d.heir) {
-			d.t.Errorf("%d calls of List; copied: %v", node.lists.Load(), d.holds(d.heir))
+		if node.lists.Load() > 20 || !d.holds(d.replacement) {
+			d.t.Errorf("%d calls of List; copied: %v", node.lists.Load(), d.holds(d.replacement))
 		}
 	})
 }

@@ -34,7 +34,7 @@ type Node interface {
 	SetScrubMark(m node.ScrubMark) error
 	// These are for a disk that went back in time; node.Node explains them.
 	Reverted() bool
-	Doubts(seg atoll.SegmentID) bool
+	MayHaveLost(seg atoll.SegmentID) bool
 	Trust(seg atoll.SegmentID)
 	TrustAll()
 }

@@ -26,10 +26,10 @@ func (n distantNode) List(ctx context.Context, after atoll.SegmentID, _ int) ([]
 func TestListingTimesOutOnlyWithoutProgress(t *testing.T) {
 	for delay, want := range map[time.Duration]int{time.Second: 60, time.Minute: 0} {
 		withDrain(t, func(d *drain) {
-			d.owner.Nodes.AddLocal(d.heir, distantNode{d.Node(d.heir), delay})
+			d.owner.Nodes.AddLocal(d.replacement, distantNode{d.Node(d.replacement), delay})
 			h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Local: func() map[atoll.NodeID]Node { return nil }})
 			defer h.Close()
-			got := h.list(d.t.Context(), []atoll.NodeID{d.heir}, func(wire.SegmentInfo) bool { return true })[d.heir]
+			got := h.list(d.t.Context(), []atoll.NodeID{d.replacement}, func(wire.SegmentInfo) bool { return true })[d.replacement]
 			if len(got) != want {
 				d.t.Errorf("with %v for each page: %d segments, want %d", delay, len(got), want)
 			}

@@ -38,8 +38,8 @@ type refiller struct {
 	generation int64
 	marked     bool
 	// pending lists the media that need another look. Their segments from the given ordinal on are newer than the search.
-	pending map[atoll.MediumID]atoll.Ordinal
-	settled map[atoll.MediumID]time.Time // These media were last settled at these times.
+	pending    map[atoll.MediumID]atoll.Ordinal
+	lastSealed map[atoll.MediumID]time.Time // These media were last fenced and sealed at these times.
 }
 
 // requestRefill has a node's refiller search all media soon.
@@ -127,7 +127,7 @@ func (r *refiller) search(ctx context.Context) (lack *catalog.Lack, err error) {
 		return nil, err
 	}
 	r.due, r.pending = false, pending
-	maps.DeleteFunc(r.settled, func(id atoll.MediumID, _ time.Time) bool { return pending[id] == 0 })
+	maps.DeleteFunc(r.lastSealed, func(id atoll.MediumID, _ time.Time) bool { return pending[id] == 0 })
 	return lack, nil
 }
 
@@ -152,7 +152,7 @@ func (r *refiller) nameOf(ctx context.Context, id atoll.MediumID) string {
 }
 
 // refillMedium copies the sealed segments of one medium that the node lacks. It fails if any is left, or if a
-// reverted node is in doubt about an unsealed one below the given ordinal.
+// reverted node may have lost an unsealed one below the given ordinal.
 func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before atoll.Ordinal) error {
 	defects := r.h.opts.Catalog.State().Defects
 	_, lost := defects[catalog.DefectKey{Medium: head.Medium, Code: catalog.DefectLost}]
@@ -164,10 +164,10 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 		return nil
 	}
 	unsure := slices.ContainsFunc(head.Unsealed, func(u catalog.Unsealed) bool {
-		return u.Seg.Ordinal < before && r.isMember(u.Seg) && r.node.Doubts(u.Seg)
+		return u.Seg.Ordinal < before && r.isMember(u.Seg) && r.node.MayHaveLost(u.Seg)
 	})
 	if unsure {
-		r.settle(ctx, head.Medium)
+		r.fenceAndSeal(ctx, head.Medium)
 	}
 	recorded, err := r.h.opts.Sealed(ctx, head.Medium)
 	brokenElsewhere := (lost || damaged) && head.Manifest != nil && !r.isMember(head.Manifest.Seg)
@@ -202,7 +202,7 @@ func (r *refiller) refillMedium(ctx context.Context, head catalog.Head, before a
 		err = copyErr
 	}
 	if refused.Load() { // The next attempt needs a later epoch.
-		r.settle(ctx, head.Medium)
+		r.fenceAndSeal(ctx, head.Medium)
 	}
 	if err == nil && unsure {
 		err = errors.New("its last segments are not sealed yet")
@@ -232,19 +232,19 @@ func (r *refiller) isMember(seg atoll.SegmentID) bool {
 	return slices.Contains(r.h.opts.Catalog.State().CopysetOf(seg).Nodes, r.id)
 }
 
-// settle raises the epoch of a medium that has no primary, and seals its last segments. A primary seals them itself.
-func (r *refiller) settle(ctx context.Context, id atoll.MediumID) {
-	if r.h.opts.Media == nil || time.Since(r.settled[id]) < settleAgain {
+// fenceAndSeal raises the epoch of a medium that has no primary, and seals its last segments. A primary seals them itself.
+func (r *refiller) fenceAndSeal(ctx context.Context, id atoll.MediumID) {
+	if r.h.opts.Media == nil || time.Since(r.lastSealed[id]) < settleAgain {
 		return
 	}
-	if r.settled == nil {
-		r.settled = map[atoll.MediumID]time.Time{}
+	if r.lastSealed == nil {
+		r.lastSealed = map[atoll.MediumID]time.Time{}
 	}
-	r.settled[id] = time.Now()
+	r.lastSealed[id] = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	if err := r.h.opts.Media.Settle(ctx, id); err != nil && !errors.Is(err, atoll.ErrBusy) {
-		r.h.log.DebugContext(ctx, "medium not settled", "medium", id, "node", r.id, "err", err)
+		r.h.log.DebugContext(ctx, "medium not fenced and sealed", "medium", id, "node", r.id, "err", err)
 	}
 }
 

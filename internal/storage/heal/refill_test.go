@@ -15,19 +15,19 @@ import (
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
-// settler implements Media as a server does.
-type settler struct{ opts medium.Options }
+// serverMedia implements Media as a server does.
+type serverMedia struct{ opts medium.Options }
 
-func (s settler) Settle(ctx context.Context, id atoll.MediumID) error {
+func (s serverMedia) Settle(ctx context.Context, id atoll.MediumID) error {
 	_, err := medium.Settle(ctx, s.opts, id)
 	return err
 }
 
-func (s settler) Lengths(ctx context.Context, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error) {
+func (s serverMedia) Lengths(ctx context.Context, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error) {
 	return medium.RecordedLengths(ctx, s.opts, id, segs)
 }
 
-func (s settler) sealed(ctx context.Context, id atoll.MediumID) ([]catalog.Sealed, error) {
+func (s serverMedia) sealed(ctx context.Context, id atoll.MediumID) ([]catalog.Sealed, error) {
 	return medium.RecordedSegments(ctx, s.opts, id)
 }
 
@@ -51,7 +51,7 @@ func TestRefillOfDeletedReplica(t *testing.T) {
 		must(v.Close(ctx))
 		must(m.Roll(ctx, catalog.Hot))
 		time.Sleep(time.Second) // The seal reaches the head.
-		media, node := settler{healer.Options()}, c.Node(3)
+		media, node := serverMedia{healer.Options()}, c.Node(3)
 		recorded, err := media.sealed(ctx, rec.ID)
 		must(err)
 		if len(recorded) == 0 {

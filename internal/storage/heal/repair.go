@@ -78,7 +78,7 @@ func (r *repairer) step(ctx context.Context) {
 		r.repairMedium(ctx, due[:n])
 		due = due[n:]
 	}
-	f.settled = nil // The pauses between attempts space these calls.
+	f.lastSealed = nil // The pauses between attempts space these calls.
 }
 
 // due selects the damaged replicas whose pause has ended. All pauses end when a node comes or goes.
@@ -103,7 +103,7 @@ func (r *repairer) due(st *catalog.State, damaged []atoll.SegmentID) []atoll.Seg
 	return slices.DeleteFunc(damaged, func(seg atoll.SegmentID) bool { return time.Now().Before(r.mu.attempts[seg].retry) })
 }
 
-// repairMedium repairs some replicas of one medium, and has the medium settled if any needs that.
+// repairMedium repairs some replicas of one medium, and has the medium fenced and sealed if any needs that.
 func (r *repairer) repairMedium(ctx context.Context, segs []atoll.SegmentID) {
 	f, id := r.refill, segs[0].Medium
 	head := f.h.head(ctx, lookup{}, id)
@@ -131,7 +131,7 @@ func (r *repairer) repairMedium(ctx context.Context, segs []atoll.SegmentID) {
 			waits, err := r.repairReplica(ctx, s, head.Epoch, unsealed)
 			r.note(seg, attempt{err: err})
 			if waits {
-				return errUnsettled
+				return errNeedsPrimary
 			}
 			return nil
 		})
@@ -139,11 +139,11 @@ func (r *repairer) repairMedium(ctx context.Context, segs []atoll.SegmentID) {
 	// An attempt to open a medium in doubt would get in the way of the operator who recovers it.
 	_, inDoubt := f.h.opts.Catalog.State().Defects[catalog.DefectKey{Medium: id, Code: catalog.DefectInDoubt}]
 	if repairs.Wait() != nil && !inDoubt {
-		f.settle(ctx, id)
+		f.fenceAndSeal(ctx, id)
 	}
 }
 
-var errUnsettled = errors.New("only the medium's primary can repair the replica")
+var errNeedsPrimary = errors.New("only the medium's primary can repair the replica")
 
 // repairReplica repairs one replica. s has no length unless the records list it as sealed. waits says that the medium's
 // primary has to seal the segment first, or to replace the replica.

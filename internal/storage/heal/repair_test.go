@@ -50,7 +50,7 @@ func withDamage(t *testing.T, test func(*damaged)) {
 		d.must(m.Roll(ctx, catalog.Hot))
 		d.must(v.Close(ctx))
 		time.Sleep(time.Second) // The seal reaches the head.
-		recorded, err := settler{d.owner.Options()}.sealed(ctx, rec.ID)
+		recorded, err := serverMedia{d.owner.Options()}.sealed(ctx, rec.ID)
 		d.must(err)
 		for _, s := range recorded {
 			if s.Length > d.Length {
@@ -63,7 +63,7 @@ func withDamage(t *testing.T, test func(*damaged)) {
 
 // heal starts a healer without a scrub for node 3.
 func (d *damaged) heal() *Healer {
-	media := settler{d.owner.Options()}
+	media := serverMedia{d.owner.Options()}
 	return Open(Options{
 		Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Media: media, Sealed: media.sealed,
 		Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{3: d.Node(3)} },

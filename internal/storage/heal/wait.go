@@ -26,7 +26,7 @@ type wait struct {
 }
 
 // recorded asks the media for the lengths of the segments that hold up a settled move (H8). It leaves out a
-// medium until settle has had its turn, which completes the members' copies too.
+// medium until fenceAndSeal has run, which completes the members' copies too.
 func (w *worker) recorded(ctx context.Context, set catalog.Copyset, waiting []atoll.SegmentID) map[atoll.SegmentID]atoll.BlockNo {
 	if m, _ := set.Incoming(w.id); !m.Settled {
 		return nil

@@ -20,13 +20,13 @@ import (
 // drain is an open medium on three nodes, and a fourth node that is to replace the first of them.
 type drain struct {
 	*mediumtest.Cluster
-	t      *testing.T
-	owner  *mediumtest.Owner
-	medium *medium.Medium
-	seg    atoll.SegmentID // seg is sealed, and has the medium's only live block.
-	set    catalog.Copyset
-	heir   atoll.NodeID
-	looks  atomic.Int64 // looks counts the calls of Lengths.
+	t           *testing.T
+	owner       *mediumtest.Owner
+	medium      *medium.Medium
+	seg         atoll.SegmentID // seg is sealed, and has the medium's only live block.
+	set         catalog.Copyset
+	replacement atoll.NodeID
+	looks       atomic.Int64 // looks counts the calls of Lengths.
 }
 
 func (d *drain) must(err error) {
@@ -61,7 +61,7 @@ func withDrain(t *testing.T, test func(*drain)) {
 		d.must(d.medium.Close(t.Context()))
 		d.open(id)
 		d.set = d.owner.Catalog.State().CopysetOf(d.seg)
-		d.heir = slices.DeleteFunc(d.IDs(), func(id atoll.NodeID) bool { return slices.Contains(d.set.Nodes, id) })[0]
+		d.replacement = slices.DeleteFunc(d.IDs(), func(id atoll.NodeID) bool { return slices.Contains(d.set.Nodes, id) })[0]
 		test(d)
 	})
 }
@@ -78,18 +78,18 @@ func (d *drain) checkpoint() {
 // run starts the move and gives it two minutes.
 func (d *drain) run() *Healer {
 	cat, ctx := d.owner.Catalog, d.t.Context()
-	set, err := cat.StartMove(ctx, d.set, catalog.Move{Old: d.set.Nodes[0], New: d.heir, Why: catalog.MoveDrain})
+	set, err := cat.StartMove(ctx, d.set, catalog.Move{Old: d.set.Nodes[0], New: d.replacement, Why: catalog.MoveDrain})
 	d.must(err)
 	time.Sleep(time.Minute) // The primary seals its segments.
-	_, err = cat.SettleMove(ctx, set, d.heir)
+	_, err = cat.SettleMove(ctx, set, d.replacement)
 	d.must(err)
-	h := Open(Options{Catalog: cat, Nodes: d.owner.Nodes, Media: d, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.heir: d.Node(d.heir)} }})
+	h := Open(Options{Catalog: cat, Nodes: d.owner.Nodes, Media: d, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.replacement: d.Node(d.replacement)} }})
 	time.Sleep(2 * time.Minute)
 	return h
 }
 
 func (d *drain) finished() bool {
-	return slices.Contains(d.owner.Catalog.State().Copysets[d.set.ID].Nodes, d.heir)
+	return slices.Contains(d.owner.Catalog.State().Copysets[d.set.ID].Nodes, d.replacement)
 }
 
 func (d *drain) holds(id atoll.NodeID) bool {
@@ -99,7 +99,7 @@ func (d *drain) holds(id atoll.NodeID) bool {
 
 func (d *drain) stall(h *Healer) catalog.Stall {
 	var r catalog.NodeReport
-	if h.Report(d.heir, &r); r.Healing == nil {
+	if h.Report(d.replacement, &r); r.Healing == nil {
 		return catalog.Stall{}
 	}
 	return r.Healing.Stall
@@ -108,7 +108,7 @@ func (d *drain) stall(h *Healer) catalog.Stall {
 func TestFormerMemberWithLaterEpoch(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		withDrain(t, func(d *drain) {
-			former, ctx := d.Node(d.heir), d.t.Context()
+			former, ctx := d.Node(d.replacement), d.t.Context()
 			d.must(former.Create(ctx, d.seg, d.medium.Epoch(), 32))
 			if deleted {
 				d.must(former.Delete(ctx, d.seg, d.medium.Epoch()))
@@ -117,8 +117,8 @@ func TestFormerMemberWithLaterEpoch(t *testing.T) {
 			}
 			h := d.run()
 			defer h.Close()
-			if d.holds(d.heir) == deleted || d.finished() == deleted {
-				d.t.Errorf("deleted: %v, copied: %v, stall: %+v", deleted, d.holds(d.heir), d.stall(h))
+			if d.holds(d.replacement) == deleted || d.finished() == deleted {
+				d.t.Errorf("deleted: %v, copied: %v, stall: %+v", deleted, d.holds(d.replacement), d.stall(h))
 			}
 		})
 	}
@@ -165,11 +165,11 @@ func TestDeletionThatOnlyTheNewMemberKnows(t *testing.T) {
 		for _, id := range d.set.Nodes[1:] { // Earlier moves have spread the replica that was left over.
 			d.must(d.owner.Nodes.Replicate(ctx, sealed, epoch+1, d.set.Nodes[:1], id))
 		}
-		d.must(d.Node(d.heir).Delete(ctx, d.seg, epoch+1))
+		d.must(d.Node(d.replacement).Delete(ctx, d.seg, epoch+1))
 		h := d.run()
 		defer h.Close()
-		if !d.finished() || d.holds(d.heir) {
-			d.t.Errorf("finished %v, copied %v: %+v", d.finished(), d.holds(d.heir), d.stall(h))
+		if !d.finished() || d.holds(d.replacement) {
+			d.t.Errorf("finished %v, copied %v: %+v", d.finished(), d.holds(d.replacement), d.stall(h))
 		}
 	})
 }
@@ -180,8 +180,8 @@ func TestReplicaThatNeedsNewPrimary(t *testing.T) {
 		d.must(d.Node(d.set.Nodes[1]).Delete(d.t.Context(), d.seg, d.medium.Epoch()))
 		h := d.run()
 		defer h.Close()
-		if !d.finished() || !d.holds(d.heir) || d.holds(d.set.Nodes[1]) {
-			d.t.Errorf("finished %v, copied %v: %+v", d.finished(), d.holds(d.heir), d.stall(h))
+		if !d.finished() || !d.holds(d.replacement) || d.holds(d.set.Nodes[1]) {
+			d.t.Errorf("finished %v, copied %v: %+v", d.finished(), d.holds(d.replacement), d.stall(h))
 		}
 	})
 }
@@ -224,8 +224,8 @@ func TestRemovedMemberHoldsUpNoMove(t *testing.T) {
 			}
 			h := d.run()
 			defer h.Close()
-			if d.finished() != finishes || d.holds(d.heir) != finishes {
-				d.t.Errorf("%d removed: finished %v, copied %v: %+v", removed, d.finished(), d.holds(d.heir), d.stall(h))
+			if d.finished() != finishes || d.holds(d.replacement) != finishes {
+				d.t.Errorf("%d removed: finished %v, copied %v: %+v", removed, d.finished(), d.holds(d.replacement), d.stall(h))
 			}
 		})
 	}
@@ -234,9 +234,9 @@ func TestRemovedMemberHoldsUpNoMove(t *testing.T) {
 // A hung node can finish creating a segment after it has been replaced and the medium has been deleted.
 func TestEmptyStrayIsEvicted(t *testing.T) {
 	withDrain(t, func(d *drain) {
-		former, late := d.Node(d.heir), atoll.SegmentID{Medium: 999, Ordinal: 1, Copyset: d.set.ID}
+		former, late := d.Node(d.replacement), atoll.SegmentID{Medium: 999, Ordinal: 1, Copyset: d.set.ID}
 		d.must(former.Create(d.t.Context(), late, 1, 32))
-		h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Media: d, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.heir: former} }})
+		h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Media: d, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.replacement: former} }})
 		defer h.Close()
 		time.Sleep(time.Hour)
 		if list, err := former.List(d.t.Context(), atoll.SegmentID{}, 10); len(list) > 0 || err != nil {

@@ -21,7 +21,7 @@ const (
 type group[T any] struct {
 	node   *Node
 	commit func([]T) // It leaves each request's outcome in the request.
-	turn   chan struct{}
+	lock   chan struct{}
 	limit  int // of waiting
 
 	mu struct {
@@ -38,7 +38,7 @@ type member[T any] struct {
 }
 
 func newGroup[T any](n *Node, commit func([]T)) *group[T] {
-	return &group[T]{node: n, commit: commit, turn: make(chan struct{}, 1), limit: maxWaiting}
+	return &group[T]{node: n, commit: commit, lock: make(chan struct{}, 1), limit: maxWaiting}
 }
 
 // do returns nil once the request has been through a commit. After an error it has not reached the disk: the queue was
@@ -52,11 +52,11 @@ func (g *group[T]) do(ctx context.Context, request T) error {
 		select {
 		case <-m.done:
 		case <-ctx.Done():
-		case g.turn <- struct{}{}:
+		case g.lock <- struct{}{}:
 			if ctx.Err() == nil && !m.ended() {
 				g.commitOldest()
 			}
-			<-g.turn
+			<-g.lock
 		}
 	}
 	if !m.ended() && g.withdraw(m) {
@@ -96,7 +96,7 @@ func (g *group[T]) withdraw(m *member[T]) bool {
 	return i >= 0
 }
 
-// commitOldest commits the head of the queue. The caller has the turn.
+// commitOldest commits the head of the queue. The caller holds the lock.
 func (g *group[T]) commitOldest() {
 	g.mu.Lock()
 	members := slices.Clone(g.mu.waiting[:min(len(g.mu.waiting), maxGroup)])

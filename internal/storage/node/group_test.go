@@ -89,8 +89,8 @@ func (d *queuedDisk) cost(fn func()) (syncs, flushes int64) {
 	return d.syncs.Load() - syncs, d.flushes.Load() - flushes
 }
 
-// atOnce calls fn for so many segments at the same time.
-func atOnce(t *testing.T, count int, fn func(id atoll.SegmentID) error) {
+// concurrently calls fn for so many segments at the same time.
+func concurrently(t *testing.T, count int, fn func(id atoll.SegmentID) error) {
 	var all sync.WaitGroup
 	for i := range count {
 		all.Go(func() {
@@ -104,7 +104,7 @@ func atOnce(t *testing.T, count int, fn func(id atoll.SegmentID) error) {
 
 // What a failover asks of a node costs flushes for each round and not for each segment, and nothing when it is repeated.
 func TestBookkeepingSharesFlushes(t *testing.T) {
-	const media, most = 300, 30
+	const media, limit = 300, 30
 	for _, spare := range []int{0, 4} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newQueuedDisk(t)
@@ -116,14 +116,14 @@ func TestBookkeepingSharesFlushes(t *testing.T) {
 			time.Sleep(time.Minute) // The slots are filled.
 			step := func(name string, fn func(atoll.SegmentID) error) {
 				syncs, flushes := d.cost(func() {
-					atOnce(t, media, fn)
+					concurrently(t, media, fn)
 					time.Sleep(time.Minute) // Short segments are cut, and slots refilled.
 				})
 				t.Logf("%d spare files, %s: %d syncs, %d flushes", spare, name, syncs, flushes)
-				if flushes > most || name != "seal" && syncs > most {
+				if flushes > limit || name != "seal" && syncs > limit {
 					t.Errorf("%s of %d segments took %d syncs and %d flushes", name, media, syncs, flushes)
 				}
-				if syncs, _ = d.cost(func() { atOnce(t, media, fn) }); syncs > 0 {
+				if syncs, _ = d.cost(func() { concurrently(t, media, fn) }); syncs > 0 {
 					t.Errorf("the repeated %s took %d syncs", name, syncs)
 				}
 			}
@@ -133,9 +133,9 @@ func TestBookkeepingSharesFlushes(t *testing.T) {
 				}
 				return n.Create(bg(), id, 1, 64)
 			})
-			atOnce(t, media, func(id atoll.SegmentID) error { return newWriter(id, 1).append(n, 1) })
+			concurrently(t, media, func(id atoll.SegmentID) error { return newWriter(id, 1).append(n, 1) })
 			n.Abort()
-			if _, flushes := d.cost(func() { n = open() }); flushes > most {
+			if _, flushes := d.cost(func() { n = open() }); flushes > limit {
 				t.Errorf("the start with %d unsealed segments took %d flushes", media, flushes)
 			}
 			step("fence", func(id atoll.SegmentID) error {
@@ -168,7 +168,7 @@ func TestRepeatJoinsCall(t *testing.T) {
 			{"seal", 1, func() error { return n.Seal(bg(), id, 2, 0) }},
 			{"delete", 1, func() error { return n.Delete(bg(), id, 3) }},
 		} {
-			syncs, _ := d.cost(func() { atOnce(t, 10, func(atoll.SegmentID) error { return call.fn() }) })
+			syncs, _ := d.cost(func() { concurrently(t, 10, func(atoll.SegmentID) error { return call.fn() }) })
 			if syncs != call.syncs {
 				t.Errorf("ten times the same %s took %d syncs, want %d", call.name, syncs, call.syncs)
 			}
@@ -215,7 +215,7 @@ func TestAbandonedWorkIsDropped(t *testing.T) {
 					t.Errorf("an abandoned call has written %+v", f)
 				}
 			}
-			atOnce(t, queueLen, func(id atoll.SegmentID) error { return call(bg(), testSeg(int(id.Ordinal)+1)) })
+			concurrently(t, queueLen, func(id atoll.SegmentID) error { return call(bg(), testSeg(int(id.Ordinal)+1)) })
 			must(t, call(bg(), testSeg(2+queueLen)))
 		}
 	})
@@ -228,7 +228,7 @@ func TestBusyNodeKeepsAnswering(t *testing.T) {
 		d := newQueuedDisk(t)
 		n := openNode(t, d)
 		defer n.Abort()
-		atOnce(t, media+1, func(id atoll.SegmentID) error { return n.Create(bg(), id, 1, 64) })
+		concurrently(t, media+1, func(id atoll.SegmentID) error { return n.Create(bg(), id, 1, 64) })
 		done := make(chan *wire.Append, 2*media)
 		n.turn <- struct{}{}
 		var writers []*writer
@@ -265,11 +265,11 @@ func TestFailedFlushFailsItsGroup(t *testing.T) {
 		d.ShareFlush()
 		n := openNode(t, d, func(o *Options) { o.SharedFlush = true })
 		defer n.Abort()
-		atOnce(t, media, func(id atoll.SegmentID) error {
+		concurrently(t, media, func(id atoll.SegmentID) error {
 			return errors.Join(n.Create(bg(), id, 1, 64), newWriter(id, 1).append(n, 1))
 		})
 		d.Inject(host.Rule{Ops: host.OpSync, Path: segmentsDir + "/*", Err: atoll.ErrIO})
-		atOnce(t, media, func(id atoll.SegmentID) error {
+		concurrently(t, media, func(id atoll.SegmentID) error {
 			if err := n.Seal(bg(), id, 1, 2); !errors.Is(err, atoll.ErrIO) {
 				return fmt.Errorf("seal of segment %v on a disk that cannot flush: %v", id, err)
 			}
@@ -314,7 +314,7 @@ func crashInGroups(t *testing.T, seed uint64, shared, spare bool) {
 		points = append(points, crashPoint{d.Crash(cut, mode), maps.Clone(all), fmt.Sprintf("seed %d, %+v", seed, p)})
 	})
 	dirSyncs.Store(0)
-	atOnce(t, media, func(id atoll.SegmentID) (err error) {
+	concurrently(t, media, func(id atoll.SegmentID) (err error) {
 		var k known
 		w, size := newWriter(id, 1), atoll.BlockNo(64)
 		if id.Ordinal%4 == 0 {

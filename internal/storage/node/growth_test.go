@@ -80,18 +80,18 @@ func allocatedBy(fn func()) uint64 {
 func TestListAfterChangeDoesNotGrow(t *testing.T) {
 	for _, size := range growthSizes() {
 		n := openNode(t, newAgedDisk(t, size, true))
-		least := ^uint64(0) // The node's goroutines allocate too.
+		fewest := ^uint64(0) // The node's goroutines allocate too.
 		for i := 1; i <= 5; i++ {
 			must(t, n.Delete(bg(), testSeg(i), 1))
-			least = min(least, allocatedBy(func() {
+			fewest = min(fewest, allocatedBy(func() {
 				list, err := n.List(bg(), atoll.SegmentID{}, 1)
 				if err != nil || len(list) != 1 || list[0].Seg != testSeg(i+1) {
 					t.Errorf("after %d deletions: %v, %v", i, list, err)
 				}
 			}))
 		}
-		if least > 1024 {
-			t.Errorf("listing one of %d segments allocates %d bytes", size, least)
+		if fewest > 1024 {
+			t.Errorf("listing one of %d segments allocates %d bytes", size, fewest)
 		}
 	}
 }

@@ -29,8 +29,8 @@ func (n *Node) Trust(id atoll.SegmentID) {
 	}
 }
 
-// Doubts reports whether a reverted node may have lost some or all of a segment.
-func (n *Node) Doubts(id atoll.SegmentID) bool {
+// MayHaveLost reports whether a reverted node may have lost some or all of a segment.
+func (n *Node) MayHaveLost(id atoll.SegmentID) bool {
 	if !n.Reverted() {
 		return false
 	}
@@ -44,7 +44,7 @@ func (n *Node) Doubts(id atoll.SegmentID) bool {
 
 // graded returns a segment's tail as the node may report it.
 func (n *Node) graded(id atoll.SegmentID, t wire.Tail) wire.Tail {
-	if n.Doubts(id) {
+	if n.MayHaveLost(id) {
 		t.Grade = wire.Unknown
 	}
 	return t

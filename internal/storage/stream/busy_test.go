@@ -166,8 +166,8 @@ func TestWritersShareRetries(t *testing.T) {
 		c.nodes[2].fail(atoll.ErrIO)
 		c.nodes[3].fail(atoll.ErrIO)
 		writeAll(t, writers)
-		if made, most := c.segmentsMade()-media, maxReplaced*media+retryBurst+int(atoll.RequestTimeout/retryEvery); made > most {
-			t.Errorf("%d segments, want at most %d", made, most)
+		if made, limit := c.segmentsMade()-media, maxReplaced*media+retryBurst+int(atoll.RequestTimeout/retryEvery); made > limit {
+			t.Errorf("%d segments, want at most %d", made, limit)
 		}
 		c.nodes[2].fail(nil)
 		c.nodes[3].fail(nil)

@@ -33,7 +33,7 @@ type modelNode struct {
 	mu                     sync.Mutex
 	idle                   time.Time // The disk's queue ends at this time.
 	batches, rounds        int
-	inFlight, mostInFlight int // These are bytes.
+	inFlight, peakInFlight int // These are bytes.
 }
 
 func newModelNode(t *testing.T, flush time.Duration) *modelNode {
@@ -72,7 +72,7 @@ func (n *modelNode) Append(a *wire.Append) {
 	n.mu.Lock()
 	n.batches++
 	n.inFlight += a.Vec.Size()
-	n.mostInFlight = max(n.mostInFlight, n.inFlight)
+	n.peakInFlight = max(n.peakInFlight, n.inFlight)
 	n.mu.Unlock()
 	a.Vec.Retain()
 	n.sent <- a
@@ -131,7 +131,7 @@ func writeToModel(t *testing.T, flush time.Duration, entries, blocks, depth int)
 	}
 	all.Wait()
 	links := float64(entries*blocks*atoll.BlockSize) / time.Since(began).Seconds() / linkBytesPerSecond
-	t.Logf("%.2f of the link; %d batches in %d rounds; at most %.1f MiB in flight", links, n.batches, n.rounds, float64(n.mostInFlight)/(1<<20))
+	t.Logf("%.2f of the link; %d batches in %d rounds; at most %.1f MiB in flight", links, n.batches, n.rounds, float64(n.peakInFlight)/(1<<20))
 	return n
 }
 
@@ -148,7 +148,7 @@ func TestBytesInFlightFollowTheFlushes(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := writeToModel(t, c.flush, entries, 256, 48)
-			if n.rounds > c.rounds || n.mostInFlight > c.inFlight+headers {
+			if n.rounds > c.rounds || n.peakInFlight > c.inFlight+headers {
 				t.Errorf("flushes of %v: want at most %d rounds and %d MiB", c.flush, c.rounds, c.inFlight>>20)
 			}
 		})

@@ -23,10 +23,10 @@ func TestShortReplicaOnFullDisk(t *testing.T) {
 		r.copies[0].state = copySealed
 		r.failed(1, atoll.ErrNoSpace)
 		_, err := r.conclude()
-		var doubt *DoubtError
-		if errors.As(err, &doubt) != tc.inDoubt {
+		var unverified *DoubtError
+		if errors.As(err, &unverified) != tc.inDoubt {
 			t.Errorf("%+v: %v", tc, err)
-		} else if tc.inDoubt && !doubt.Full {
+		} else if tc.inDoubt && !unverified.Full {
 			t.Errorf("the full disk is not reported: %v", err)
 		}
 	}

@@ -54,7 +54,7 @@ type Chain struct {
 	mu      sync.Mutex            // mu guards the fields below.
 	vec     *host.Vec             // vec is nil once no node waits for another.
 	reached []time.Time           // Each node got the batch at this time, or was sent it directly.
-	spreads map[int]time.Duration // Each receipt has told this time from the first part to the last.
+	spreads map[int]time.Duration // Each receipt has reported this time from the first part to the last.
 
 	// The first node's receipt sets patience and deadline.
 	patience time.Duration // Forwarding may make no progress for this long.
@@ -301,7 +301,7 @@ func (c *conn) receipt(id uint64, body []byte) error {
 	return nil
 }
 
-// breakChain has the chain of an EXPECT that ends without a receipt fall back at once. It takes no lock.
+// breakChain has the chain of an EXPECT that ends without a receipt fall back immediately. It takes no lock.
 func (k *call) breakChain() {
 	if k.method == mExpect && k.app.chain != nil {
 		k.app.chain.ended.Or(1 << k.app.hop)

@@ -89,9 +89,9 @@ type stripeOwner struct {
 	sent       *meter          // It may be nil.
 	pieceBytes int             // Appends are sent in pieces of this size.
 	stall      time.Duration   // Unless it is 0, a write may take this long.
-	heard      func(bytes int) // It is told of all that arrives.
-	written    func(cost int)  // It is told the cost of the pieces that were written.
-	broken     func(error)     // It is told when a write fails.
+	heard      func(bytes int) // It is called for all that arrives.
+	written    func(cost int)  // It is called with the cost of the pieces that were written.
+	broken     func(error)     // It is called when a write fails.
 }
 
 func newStripes(ctx context.Context, owner stripeOwner) *stripes {
@@ -112,7 +112,7 @@ func (ss *stripes) spawn(fn func()) bool {
 }
 
 // add takes over a connection as the stripe with an index, unless it reports false. A stripe that had the index is one
-// whose handshake the client has given up. When the stripe is closed, ended is told why it could not be read any more.
+// whose handshake the client has given up. When the stripe is closed, ended receives the reason why it could not be read any more.
 func (ss *stripes) add(index int, raw, stream net.Conn, ended func(error)) bool {
 	s := &stripe{pieces: make(chan piece)}
 	s.out.wake, s.out.metrics, s.out.meter = make(chan struct{}, 1), ss.metrics, ss.sent
@@ -244,8 +244,8 @@ func (ss *stripes) queue(index int, of *header, size int, it item) {
 	out.signal()
 }
 
-// take waits for a stripe's next piece, which must belong to a frame and have from least to most bytes.
-func (ss *stripes) take(index int, of *header, least, most int) (*host.Buffer, error) {
+// take waits for a stripe's next piece, which must belong to a frame and have from minSize to maxSize bytes.
+func (ss *stripes) take(index int, of *header, minSize, maxSize int) (*host.Buffer, error) {
 	s := ss.all[index].Load()
 	timeout := time.NewTimer(pieceTimeout)
 	defer timeout.Stop()
@@ -257,7 +257,7 @@ func (ss *stripes) take(index int, of *header, least, most int) (*host.Buffer, e
 			return nil, fmt.Errorf("stripe %d: %w", index, s.err)
 		}
 		belongs := p.method == of.method && p.id == of.id && p.sum == of.sum && p.dataCRC == of.dataCRC
-		if !belongs || p.payload < least || p.payload > most {
+		if !belongs || p.payload < minSize || p.payload > maxSize {
 			p.buf.Release()
 			return nil, fmt.Errorf("stripe %d: %d bytes of %v %d out of place: %w", index, p.payload, p.method, p.id, atoll.ErrCorrupt)
 		}

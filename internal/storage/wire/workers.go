@@ -8,7 +8,7 @@ const MaxBookkeeping = 256
 
 // workers runs some of a session's jobs.
 type workers struct {
-	work  chan *job    // It has room for every job.
+	work  chan *job    // Its buffer holds every job.
 	idle  atomic.Int32 // This many workers wait.
 	count int          // It belongs to the receiving goroutine.
 	limit int

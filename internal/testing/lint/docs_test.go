@@ -51,7 +51,7 @@ var formats = []struct{ title, file string }{
 	{"NBD: readers", "internal/gateway/nbd/reader.go"},
 	{"Gateways: locations for reads from replicas", "internal/medium/locate/format.go"},
 	{"NBD: the gateways of a volume", "internal/catalog/volumegateways.go"},
-	{"NBD: settling another gateway", "internal/server/frontend/nbd/settle.go"},
+	{"NBD: draining another gateway", "internal/server/frontend/nbd/drain.go"},
 	{"Files: copies between primaries", "internal/gateway/http/treestream.go"},
 	{"Files: moves between primaries", "internal/gateway/http/moveacross.go"},
 	{"S3: labels of objects, rules of buckets", "internal/gateway/s3/label.go"},

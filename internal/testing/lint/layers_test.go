@@ -287,7 +287,7 @@ func TestFoldersAreDescribed(t *testing.T) {
 // internal/server only configures, starts and stops its parts. Their levels keep them from
 // importing it; this keeps their work out of it.
 func TestServerStaysSmall(t *testing.T) {
-	const most = 3000
+	const limit = 3000
 	lines := 0
 	for _, p := range packages(t) {
 		if inModule(p.ImportPath) != "internal/server" {
@@ -301,8 +301,8 @@ func TestServerStaysSmall(t *testing.T) {
 			lines += strings.Count(string(text), "\n")
 		}
 	}
-	if lines == 0 || lines > most {
-		t.Errorf("internal/server has %d lines outside its tests, want 1 to %d", lines, most)
+	if lines == 0 || lines > limit {
+		t.Errorf("internal/server has %d lines outside its tests, want 1 to %d", lines, limit)
 	}
 }
 

@@ -16,7 +16,7 @@ func TestServersUseTheirOwnNetwork(t *testing.T) {
 		// It does so only if the server's network is the kernel's.
 		"internal/cluster/member/clones.go": 1,
 		// These belong to the embedded etcd.
-		"internal/cluster/listen/members.go": 1, "internal/cluster/member/office.go": 1, "internal/cluster/member/tunnel.go": 2,
+		"internal/cluster/listen/members.go": 1, "internal/cluster/member/controllers.go": 1, "internal/cluster/member/tunnel.go": 2,
 	}
 	for _, path := range sources(t) {
 		if !parts.MatchString(path) || strings.HasSuffix(path, "_test.go") || strings.Contains(path, "test/") {

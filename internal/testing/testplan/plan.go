@@ -46,7 +46,7 @@ type Job struct {
 	ID
 	Group Group
 	Cost
-	// Listed reports that the table has the job. Otherwise its group is Quick, so that a new test runs at once.
+	// Listed reports that the table has the job. Otherwise its group is Quick, so that a new test runs immediately.
 	Listed bool
 	// Tests are the tests that the job runs.
 	Tests []Test

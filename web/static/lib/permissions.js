@@ -1,4 +1,4 @@
-// What the user may do. The server tells, by the code that authorizes the calls, and pages offer nothing else.
+// What the user may do. The server decides, by the code that authorizes the calls, and pages offer nothing else.
 import { call } from './api.js'
 
 /** The calls that the console makes about a medium. */

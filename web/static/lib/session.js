@@ -4,7 +4,7 @@
 
 const storageKey = 'atoll'
 
-/** The event on window that tells that the server no longer accepts the session. */
+/** The event on window which signals that the server no longer accepts the session. */
 export const sessionEnded = 'atoll-session-ended'
 
 /** @returns {Session | null} */

@@ -3,7 +3,7 @@ import { call } from './api.js'
 
 /** @typedef {import('../pages/nodes/types.js').Status} Status */
 
-/** The event on window that tells that a status has arrived. */
+/** The event on window which signals that a status has arrived. */
 export const statusArrived = 'atoll-status'
 
 /** @type {Status | undefined} */

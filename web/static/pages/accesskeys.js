@@ -85,7 +85,7 @@ export async function createAccessKey(medium) {
 function revoke({ id, user }) {
   return ask({
     title: `Revoke ${id}?`,
-    note: `Every server refuses this key of ${user} at once, and the URLs that it has signed.`,
+    note: `Every server immediately refuses this key of ${user}, and the URLs that it has signed.`,
     button: 'Revoke',
     danger: true,
     run: async () => {

@@ -33,7 +33,7 @@ export function signOnButton(failed) {
     if (!label) return
     place.append(button(`Sign in with ${label}`, () => beginSignIn().catch(error => failed(explain(error))), 'main'))
     place.hidden = false
-  }, () => {}) // The form tells when the server does not answer.
+  }, () => {}) // The form shows when the server does not answer.
   return place
 }
 

@@ -8,20 +8,20 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Some medium cannot be read or written.
-          description: '"atoll status" tells why.'
+          description: '"atoll status" shows why.'
       - alert: AtollDegraded
         expr: max(atoll_cluster_health{state="degraded"}) == 1
         for: 30m
         labels: {severity: ticket}
         annotations:
           summary: The cluster has been degraded for half an hour and has not healed by itself.
-          description: '"atoll status" tells why.'
+          description: '"atoll status" shows why.'
       - alert: AtollNoController
         expr: absent(atoll_cluster_health)
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: No server tells the state of the cluster; no controller is elected, or none is scraped.
+          summary: No server reports the state of the cluster; no controller is elected, or none is scraped.
       - alert: AtollNodeDown
         expr: atoll_node_up == 0
         for: 15m
@@ -49,7 +49,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The copies of {{ $value }} media at the remote {{ $labels.remote }} are overdue.
-          description: '"atoll remote status" names them and tells why.'
+          description: '"atoll remote status" names them and shows why.'
       - alert: AtollRulePaused
         expr: max by (remote) (atoll_remote_paused_rules) > 0
         for: 1h

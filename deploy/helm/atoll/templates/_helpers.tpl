@@ -1,4 +1,4 @@
-{{/* Names are fixed: a Kubernetes cluster has room for one driver of this name, and so for one release. */}}
+{{/* Names are fixed: a Kubernetes cluster can have only one driver of this name, and so for one release. */}}
 
 {{- define "atoll.selector" -}}
 app.kubernetes.io/name: atoll

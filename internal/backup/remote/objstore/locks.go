@@ -38,10 +38,10 @@ func (s *s3) defaultRetention(ctx context.Context) (minio.RetentionMode, time.Du
 	if err != nil || mode == nil || count == nil || unit == nil {
 		return "", 0, err
 	}
-	const mostDays = 100 * 365 // This is S3's limit, and fits into a Duration.
-	days := min(*count, mostDays)
+	const maxDays = 100 * 365 // This is S3's limit, and fits into a Duration.
+	days := min(*count, maxDays)
 	if *unit == minio.Years {
-		days = min(days*365, mostDays)
+		days = min(days*365, maxDays)
 	}
 	return *mode, time.Duration(days) * 24 * time.Hour, nil
 }

@@ -135,7 +135,7 @@ func (s *Service) diagnose(ctx context.Context, v *volume, target string) *spec.
 		}
 	}
 	if mounts, err := readMounts(); err == nil && target != "" && v.isStale(mounts, canonical(target)) {
-		return inaccessible("StaleMount", "the volume was mounted anew after the pod had started; recreate the pod")
+		return inaccessible("StaleMount", "the volume was mounted again after the pod had started; recreate the pod")
 	}
 	count, _ := os.ReadFile(filepath.Join("/sys/fs/ext4", filepath.Base(v.Device), "errors_count")) // Only ext4 has this file.
 	if text := strings.TrimSpace(string(count)); text != "" && text != "0" {

@@ -89,8 +89,8 @@ func nameServers(conf string) (addresses []string) {
 
 // resolverAt asks these name servers in turn. The host's name servers do not know the names of pods and services.
 func resolverAt(addresses []string) *net.Resolver {
-	var turn atomic.Uint32
+	var dials atomic.Uint32
 	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, addresses[turn.Add(1)%uint32(len(addresses))])
+		return new(net.Dialer).DialContext(ctx, network, addresses[dials.Add(1)%uint32(len(addresses))])
 	}}
 }

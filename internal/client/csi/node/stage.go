@@ -205,7 +205,7 @@ func (v *volume) mount(fsType string) error {
 		flags |= unix.MS_RDONLY
 	}
 	if err := unix.Mount(v.Device, v.Staging, fsType, flags, strings.Join(options, ",")); errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("mount %s with the options %q: one is wrong, or the file system is damaged; the node's kernel log tells: %w", fsType, options, atoll.ErrInvalid)
+		return fmt.Errorf("mount %s with the options %q: one is wrong, or the file system is damaged; see the node's kernel log: %w", fsType, options, atoll.ErrInvalid)
 	} else if err != nil {
 		return fmt.Errorf("mount %s on %s: %w", fsType, v.Staging, err)
 	}

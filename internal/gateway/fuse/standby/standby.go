@@ -41,7 +41,7 @@ func init() {
 }
 
 // Wait serves the server's notices until that has died. It reports whether the server has exited, which is false for one
-// that was killed and hangs. Later calls return the same result at once.
+// that was killed and hangs. Later calls return the same result immediately.
 func Wait() (exited bool) { return wait() }
 
 var wait = sync.OnceValue(func() bool {

@@ -236,7 +236,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	stay, remote, err := f.open(ctx, m.Name, route.PreferHere) // a mount at the primary is much faster
 	for tries := 1; err == nil && remote != nil; tries++ {
 		var now *mounted
-		if now, err = f.attachFar(ctx, m, remote, paused); !errors.Is(err, atoll.ErrBusy) || tries == maxHops {
+		if now, err = f.attachRemote(ctx, m, remote, paused); !errors.Is(err, atoll.ErrBusy) || tries == maxHops {
 			return now, err
 		}
 		stay, remote, err = f.open(ctx, m.Name, route.PreferHere) // it may have moved on

@@ -29,7 +29,7 @@ func allowFollowing(local *route.Local, path string, o fuse.Options) (end func()
 			return false
 		}
 		if resumable := o.Usage.Resumable(); !resumable || path == "" || path == "/" {
-			return resumable // The walk below attaches a second client, which slows a sole mount for good.
+			return resumable // The walk below attaches a second client, which slows a sole mount permanently.
 		}
 		root, err := subdirectory(local.Engine.(*fs.FS), path) // A mount resumes by its path, which may have been renamed.
 		return err == nil && root == o.Root

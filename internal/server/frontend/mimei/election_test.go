@@ -21,19 +21,19 @@ func TestMiMeiConnectionsBeforeFirstLogin(t *testing.T) {
 	second := servertest.Join(t, first)
 	defer mustStop(t, first)
 	defer mustStop(t, second)
-	near, far := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
-	guest, err := near.Login()
+	local, remote := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
+	guest, err := local.Login()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := far.SessionInfo(guest.Sid); err != nil {
+	if _, err := remote.SessionInfo(guest.Sid); err != nil {
 		t.Errorf("a guest's session at the other server: %v", err)
 	}
 	if _, err := first.Env().Catalog.MediumByName(t.Context(), gateway.SystemName); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("a guest's login has made MiMei's database, which would be in the way of a restore: %v", err)
 	}
-	sid := loginMiMei(t, far)
-	if _, err := near.MMCreate(sid, "", "", "x", mimei.Database, 0); err != nil {
+	sid := loginMiMei(t, remote)
+	if _, err := local.MMCreate(sid, "", "", "x", mimei.Database, 0); err != nil {
 		t.Errorf("a user's session at the other server: %v", err)
 	}
 }
@@ -48,9 +48,9 @@ func TestMiMeiConnectionsAfterFailover(t *testing.T) {
 	first, second := servertest.Join(t, store), servertest.Join(t, store)
 	defer mustStop(t, first)
 	defer mustStop(t, second)
-	near, far := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
-	clienttest.Succeeds(t)(near.Login())
-	if _, err := near.MMCreate(loginMiMei(t, far), "", "", "x", mimei.Database, 0); err != nil {
+	local, remote := clienttest.DialMiMei(t, first), clienttest.DialMiMei(t, second)
+	clienttest.Succeeds(t)(local.Login())
+	if _, err := local.MMCreate(loginMiMei(t, remote), "", "", "x", mimei.Database, 0); err != nil {
 		t.Errorf("a user's session at the other server: %v", err)
 	}
 }

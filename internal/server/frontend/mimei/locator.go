@@ -45,8 +45,8 @@ func (l *locator) home(ctx context.Context) (*route.Remote, error) {
 	return l.elected(ctx)
 }
 
-// hasOtherHome implements mimei.Options.OtherHome.
-func (l *locator) hasOtherHome(ctx context.Context) bool {
+// sessionsAreRemote implements mimei.Options.OtherHome.
+func (l *locator) sessionsAreRemote(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	n, _, err := l.primary(ctx)

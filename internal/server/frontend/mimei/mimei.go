@@ -70,7 +70,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	}
 	o.Clock, o.Hold, o.Events = env.Catalog.Clock(), env.Auth.Hold, events{env.Events}
 	locator := &locator{env: env}
-	o.OtherHome = locator.hasOtherHome
+	o.OtherHome = locator.sessionsAreRemote
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
 	}

@@ -151,7 +151,7 @@ func (d exports) Contexts(ctx context.Context, name string) ([]string, error) {
 	_, version, _ := naming.SplitName(r.Name)
 	if _, forwarded := d.credential(ctx); version == "" && !forwarded {
 		// A server that forwards has already found this one to be the primary.
-		n, err := d.s.env.Router.OwnerOf(ctx, rec.ID)
+		n, err := d.s.env.Router.PrimaryOf(ctx, rec.ID)
 		if err != nil {
 			return nil, err
 		}

@@ -11,9 +11,9 @@ import (
 // The primary is p, the silent gateway is g, and o is another server.
 func TestWhoMayFenceALiveGateway(t *testing.T) {
 	for _, c := range []struct {
-		cuts          string
-		self          byte
-		atOnce, later bool
+		cuts               string
+		self               byte
+		immediately, later bool
 	}{
 		{"", 'p', false, true},
 		{"pg", 'o', false, true},
@@ -33,9 +33,9 @@ func TestWhoMayFenceALiveGateway(t *testing.T) {
 			st.Processes[p.ID] = p
 		}
 		self, p, g := atoll.UUID{c.self}, atoll.UUID{'p'}, atoll.UUID{'g'}
-		atOnce, later := mayFence(st, self, p, g, 0), mayFence(st, self, p, g, 2*reconnectTimeout)
-		if atOnce != c.atOnce || later != c.later {
-			t.Errorf("with the cuts %q, %c fences at once: %t, later: %t", c.cuts, c.self, atOnce, later)
+		immediately, later := mayFence(st, self, p, g, 0), mayFence(st, self, p, g, 2*reconnectTimeout)
+		if immediately != c.immediately || later != c.later {
+			t.Errorf("with the cuts %q, %c fences immediately: %t, later: %t", c.cuts, c.self, immediately, later)
 		}
 	}
 }

@@ -74,7 +74,7 @@ type Target struct {
 	since   atoll.Epoch  // since is nbd.Epochs.Since, or 0 without an attachment.
 	role    nbd.Role     // The primary assigns the role.
 	replays bool         // If set, changes are ordered, and logged if the primary is remote.
-	tenure  uint64       // Targets have the same tenure if no other writer came between them.
+	term    uint64       // Targets have the same term if no other writer came between them.
 	session *nbd.Session // Changes at this server use this session. It may be nil.
 }
 
@@ -144,7 +144,7 @@ func (fs *followers) open(ctx context.Context, rec catalog.Medium, export string
 func (f *FailoverDevice) join(ctx context.Context, size int64) error {
 	at := f.At.Load()
 	if at != nil && !at.Gone() {
-		n, err := f.set.s.env.Router.OwnerOf(ctx, f.Rec.ID)
+		n, err := f.set.s.env.Router.PrimaryOf(ctx, f.Rec.ID)
 		if err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (f *FailoverDevice) change(ctx context.Context, prepare, call func(*Target)
 			return err
 		}
 		maybeApplied = maybeApplied || lost || sent && !errors.Is(err, nbd.ErrReconnect) && !f.intact(ctx, at, to)
-		if maybeApplied && to.tenure != at.tenure {
+		if maybeApplied && to.term != at.term {
 			f.giveUp(fmt.Errorf("it is unknown whether the previous primary applied a change: %w", err))
 			return err
 		}

@@ -22,8 +22,8 @@ import (
 )
 
 // A plain client has no identity, so any new connection may be that of a client which has left writes
-// behind at another gateway. It is admitted only after each other gateway of the volume has settled
-// its connections (settle.go) or has been fenced.
+// behind at another gateway. It is admitted only after each other gateway of the volume has drained
+// its connections (drain.go) or has been fenced.
 //
 // A fence marks the gateway's record and then ends its connection at the primary. A gateway reads its
 // record after it connects to a primary and before it sends anything. So it either sees the mark or
@@ -95,7 +95,7 @@ func (f *FailoverDevice) otherGateways(ctx context.Context) ([]catalog.VolumeGat
 	return slices.DeleteFunc(list, own), nil
 }
 
-// awaitOtherGateways returns once no write that a client has abandoned at another gateway can still land.
+// awaitOtherGateways returns once no write that a client has abandoned at another gateway can still be applied.
 func (f *FailoverDevice) awaitOtherGateways(ctx context.Context) error {
 	if f.isImport() {
 		return nil
@@ -112,7 +112,7 @@ func (f *FailoverDevice) awaitOtherGateways(ctx context.Context) error {
 				heard[g.ID] = &now
 			}
 			last := heard[g.ID]
-			group.Go(func() error { return f.set.settleOrFence(ctx, g, last) })
+			group.Go(func() error { return f.set.drainOrFence(ctx, g, last) })
 		}
 		return group.Wait()
 	})
@@ -126,16 +126,16 @@ func retryTransient(ctx context.Context, try func() error) error {
 	})
 }
 
-// stateOf asks a gateway to settle, directly or through the primary. It returns ErrBusy if the new
+// stateOf asks a gateway to drain, directly or through the primary. It returns ErrBusy if the new
 // client must wait. heard is the time of the gateway's last reply.
 func (fs *followers) stateOf(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) (state gatewayState, err error) {
-	state = fs.askToSettle(ctx, g)
+	state = fs.askToDrain(ctx, g)
 	if state == gatewaySilent && fs.serverOf(g) != nil {
 		err = fs.atFencingPrimary(ctx, g, state, func(_ *route.Local, remote *route.Remote) error {
 			self := fs.s.env.Session().ID()
 			primary := self
 			if remote != nil {
-				primary, state = remote.Process.ID, settleRequest{g.ID, g.Volume}.send(ctx, remote)
+				primary, state = remote.Process.ID, drainRequest{g.ID, g.Volume}.send(ctx, remote)
 			}
 			server := fs.serverOf(g)
 			if state != gatewaySilent || server == nil || mayFence(fs.s.env.Catalog.State(), self, primary, server.Process.ID, time.Since(*heard)) {
@@ -150,7 +150,7 @@ func (fs *followers) stateOf(ctx context.Context, g catalog.VolumeGateway, heard
 	return state, err
 }
 
-// mayFence reports whether self may fence a silent gateway that has a lease. It may at once if the
+// mayFence reports whether self may fence a silent gateway that has a lease. It may do so immediately if the
 // links put the blame on that gateway. Otherwise the primary gets time to move to a server that reaches it.
 func mayFence(st *catalog.State, self, primary, gateway atoll.UUID, silence time.Duration) bool {
 	links, own, p, g := st.Links(), st.Processes[self], st.Processes[primary], st.Processes[gateway]
@@ -173,12 +173,12 @@ func (fs *followers) markFenced(ctx context.Context, g catalog.VolumeGateway, lo
 	return cat.RemoveVolumeGateway(ctx, g)
 }
 
-func (fs *followers) settleOrFence(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) error {
+func (fs *followers) drainOrFence(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) error {
 	state, err := fs.stateOf(ctx, g, heard)
 	if err != nil {
 		return fmt.Errorf("wait for the earlier requests of gateway %s: %w", g.Wire, err)
 	}
-	if state == gatewaySettled {
+	if state == gatewayDrained {
 		return nil
 	}
 	// The primary is looked up twice, because only a lookup after the mark is sure to find the gateway's last one.

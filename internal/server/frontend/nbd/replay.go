@@ -34,7 +34,7 @@ type replayer struct {
 	// FailoverDevice.seeks guards these fields. id, log and memory are set before the first Target that needs them.
 	id         atoll.UUID
 	generation uint64
-	tenure     uint64
+	term       uint64
 	log        *replay.Log
 	memory     *budget.Part // memory is nil if there is no budget.
 
@@ -136,9 +136,9 @@ func (f *FailoverDevice) resume(ctx context.Context, last *Target) (*Target, err
 		return nil, err
 	}
 	if !fromRemote || at.role != nbd.SoleWriter {
-		f.tenure++
+		f.term++
 	}
-	at.tenure = f.tenure
+	at.term = f.term
 	if err = f.register(ctx); err == nil {
 		err = f.catchUp(ctx, at, last)
 	}
@@ -149,7 +149,7 @@ func (f *FailoverDevice) resume(ctx context.Context, last *Target) (*Target, err
 	switch {
 	case f.log == nil && at.replays:
 		f.startReplayer(at)
-	case f.log != nil && (at.primary == nil || at.tenure != last.tenure):
+	case f.log != nil && (at.primary == nil || at.term != last.term):
 		f.log.Clear() // The primary has these writes, and they can never be replayed.
 	}
 	return at, nil
@@ -160,7 +160,7 @@ func (f *FailoverDevice) catchUp(ctx context.Context, at, last *Target) error {
 	if last == nil || f.durable(last) || f.intact(ctx, last, at) {
 		return nil
 	}
-	if at.tenure != last.tenure || !last.replays {
+	if at.term != last.term || !last.replays {
 		return f.errDied()
 	}
 	ctx = at.bind(ctx)

@@ -41,7 +41,7 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 	env.Registry.MustRegister(s.replicaBytes)
 	o.Listeners = append(o.Listeners, env.Listen.Peer(ALPN))
 	s.nbd = nbd.Serve(o)
-	env.Listen.HandlePeers(settleALPN, s.followers.serveSettle)
+	env.Listen.HandlePeers(drainALPN, s.followers.serveDrain)
 	s.watchers.Go(s.followers.removeOrphanRecords)
 	s.cfg.Volumes.SetNBD(s.nbd)
 	s.started.Store(true)

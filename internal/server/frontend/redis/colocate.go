@@ -100,7 +100,7 @@ func (s *Frontend) moveAll(ctx context.Context, primaries map[string]string, to 
 
 // primaryOf returns the id of a medium's primary, or "" if the medium is closed.
 func (s *Frontend) primaryOf(ctx context.Context, id atoll.MediumID) (string, error) {
-	remote, err := s.env.Router.OwnerOf(ctx, id)
+	remote, err := s.env.Router.PrimaryOf(ctx, id)
 	switch {
 	case remote != nil:
 		return remote.Process.ID.String(), err

@@ -74,7 +74,7 @@ func (n *breakableNet) setBroken(broken bool) {
 	n.conns = nil
 }
 
-// A master that reaches only the catalog resigns, and stays out of office when its links return.
+// A master that reaches only the catalog resigns, and is not elected again when its links return.
 func TestCutOffMasterResigns(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -126,7 +126,7 @@ func (s *fullStore) Txn(ctx context.Context, txn kv.Txn) (kv.TxnResult, error) {
 	return s.KV.Txn(ctx, txn)
 }
 
-// Lookups do not wait for one failing election after another, and elections resume when the catalog has room.
+// Lookups do not wait for one failing election after another, and elections resume when the catalog has space.
 func TestFailedElectionPausesCampaigns(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()

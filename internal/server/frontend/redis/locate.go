@@ -191,16 +191,16 @@ func (t *topology) learn(s *search, asked *catalog.Process, elected string) (aga
 	if elected == "" || elected == s.elected {
 		return false
 	}
-	t.doubt() // One of the two servers sees the catalog late.
+	t.recheck() // One of the two servers sees the catalog late.
 	again = elected != asked.ID.String() && !s.redirected
 	s.elected, s.redirected = elected, true
 	return again
 }
 
-// doubt has the masters of subscribers located again.
-func (t *topology) doubt() {
+// recheck has the masters of subscribers located again.
+func (t *topology) recheck() {
 	select {
-	case t.doubts <- struct{}{}:
+	case t.rechecks <- struct{}{}:
 	default:
 	}
 }
@@ -218,7 +218,7 @@ func (t *topology) portsAt(ctx context.Context, server *route.Remote, local bool
 	defer cancel()
 	ports, err := (&resp.Elsewhere{Connect: server.Dialer(ALPN)}).Ports(ctx, user, names)
 	if err != nil {
-		t.doubt()
+		t.recheck()
 	}
 	return ports, err
 }

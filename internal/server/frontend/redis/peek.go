@@ -19,7 +19,7 @@ func (s *Frontend) peek(ctx context.Context, user, name string) (none resp.PeekR
 	if d := s.env.Media.PeekDatabase(rec.ID); d != nil {
 		return resp.PeekResult{DB: d}, nil
 	}
-	remote, err := s.env.Router.OwnerOf(ctx, rec.ID)
+	remote, err := s.env.Router.PrimaryOf(ctx, rec.ID)
 	if err != nil {
 		return none, err
 	}

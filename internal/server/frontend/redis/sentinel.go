@@ -32,8 +32,8 @@ type topology struct {
 	self    catalog.Sentinel
 	ports   portSet
 	listing singleflight.Group // listing lets concurrent clients share one read of all media.
-	// doubts tells Watch that a lookup's answer may change without an event, as when a server was only slow.
-	doubts   chan struct{}
+	// rechecks tells Watch that a lookup's answer may change without an event, as when a server was only slow.
+	rechecks chan struct{}
 	resigned atomic.Bool // resigned says that this server stops, and is no master any more.
 	// campaignFailed is when the elections of a lookup last had no winner.
 	campaignFailed atomic.Pointer[time.Time]
@@ -54,13 +54,13 @@ func (s *Frontend) newTopology(l *listen.Listener) *topology {
 		self:  catalog.Sentinel{Addr: net.JoinHostPort(s.cfg.Host, port), TLS: l.Policy.TLS, Login: l.Policy.Login || s.cfg.Login},
 		ports: portSet{front: s, host: hostOf(s.cfg.Addr), opening: semaphore.NewWeighted(1)},
 
-		doubts: make(chan struct{}, 1),
+		rechecks: make(chan struct{}, 1),
 	}
 	t.ports.databases = t.allDatabases
 	return t
 }
 
-// start opens the reserved ports, tells the other servers of this Sentinel and watches its links, in the background until
+// start opens the reserved ports, notifies the other servers of this Sentinel and watches its links, in the background until
 // stop is called.
 func (t *topology) start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -249,7 +249,7 @@ func (t *topology) Watch(ctx context.Context, changed func()) {
 		}
 		select {
 		case <-next:
-		case <-t.doubts:
+		case <-t.rechecks:
 			changed()
 		case <-ctx.Done():
 		}

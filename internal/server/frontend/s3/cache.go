@@ -13,7 +13,7 @@ import (
 const sweepAbove = 1024
 
 // cache reuses records for atoll.S3CacheTime, counted from before they were read. It keeps no failure, so
-// whatever is new is seen at once.
+// whatever is new is seen immediately.
 type cache[T any] struct {
 	mu      sync.Mutex
 	entries map[string]*cached[T]

@@ -18,7 +18,7 @@ const (
 	expiryEvery = time.Hour
 )
 
-// expiry knows which buckets a pass has to visit besides those with lifecycle rules.
+// expiry knows which buckets a pass has to open besides those with lifecycle rules.
 type expiry struct {
 	wake  chan struct{}
 	clock gateway.Clock // Only expireUntil uses it.

@@ -40,43 +40,43 @@ func actionFor(write bool) auth.Action {
 }
 
 // Open implements gateway.Backend.
-func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Bucket, write bool) (gateway.Visit, error) {
+func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Bucket, write bool) (gateway.Handle, error) {
 	who, action := auth.Principal{Name: bucket.Owner}, actionFor(write)
 	if key != nil {
 		who = principal(key)
 	}
 	granted := key != nil && key.Granted(bucket, write)
 	if err := who.Check(action, "bucket", bucket.Name, bucket.Owner); err != nil && !granted { // The router has authorized only the request that opened a shared place.
-		return gateway.Visit{}, err
+		return gateway.Handle{}, err
 	}
 	p, err := b.places.enter(bucket, func() (*place, error) { return b.openPlace(ctx, who, action, bucket) })
 	if err != nil {
 		b.records.forget(bucket.Name)
-		return gateway.Visit{}, err
+		return gateway.Handle{}, err
 	}
 	left := false
-	visit := gateway.Visit{Files: p.files, Leave: func(stale bool) {
+	handle := gateway.Handle{Files: p.files, Leave: func(stale bool) {
 		if !left {
 			left = true
 			b.places.leave(p, stale)
 		}
 	}}
 	if p.remote != nil {
-		visit.Primary, visit.Replicas = peer{b.peers, p.remote}, b.env.ReplicaReader(p.remote)
-		return visit, nil
+		handle.Primary, handle.Replicas = peer{b.peers, p.remote}, b.env.ReplicaReader(p.remote)
+		return handle, nil
 	}
 	origin, _ := ctx.Value(originKey{}).(string)
 	p.local.Open.CountRequest(origin, 0)
 	if p.local.Open != nil && origin != "" {
-		visit.Locator = p.local.Open.Locate
+		handle.Locator = p.local.Open.Locate
 	}
 	if open := p.local.Open; open != nil {
-		visit.AllowVersions = func(ctx context.Context) error { return allowVersions(ctx, open) }
+		handle.AllowVersions = func(ctx context.Context) error { return allowVersions(ctx, open) }
 	}
-	visit.Delete = func(ctx context.Context, check func() error) error {
-		return b.delete(ctx, who, bucket, p.local.Open, visit, check)
+	handle.Delete = func(ctx context.Context, check func() error) error {
+		return b.delete(ctx, who, bucket, p.local.Open, handle, check)
 	}
-	return visit, nil
+	return handle, nil
 }
 
 // allowVersions notes in a bucket's record that its pages may have format 4, for its copies and mirrors to state.
@@ -131,7 +131,7 @@ func (b backend) openPlace(ctx context.Context, who auth.Principal, action auth.
 }
 
 // delete keeps all other users out while it checks and removes a bucket, so that none loses an acknowledged write.
-func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.Bucket, open *mediaset.Handle, visit gateway.Visit, check func() error) error {
+func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.Bucket, open *mediaset.Handle, handle gateway.Handle, check func() error) error {
 	if open == nil {
 		return fmt.Errorf("bucket %q is a mirror: %w", bucket.Name, atoll.ErrReadOnly)
 	}
@@ -157,7 +157,7 @@ func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.
 	if err := check(); err != nil {
 		return err
 	}
-	visit.Leave(true)
+	handle.Leave(true)
 	_, err = b.env.Control.DeleteVolume(api.WithCaller(ctx, who.Caller()), &atollv1.DeleteVolumeRequest{Name: bucket.Name, Id: bucket.ID.String()})
 	b.records.forget(bucket.Name)
 	if err != nil {

@@ -55,13 +55,13 @@ type places struct {
 
 	mu       sync.Mutex
 	listed   map[atoll.MediumID]*place
-	visits   map[atoll.MediumID]int
+	requests map[atoll.MediumID]int
 	deleting map[atoll.MediumID]bool
 }
 
 func (all *places) init() {
 	all.wanted, all.listedOne = make(chan struct{}, 1), make(chan struct{}, 1)
-	all.listed, all.visits, all.deleting = map[atoll.MediumID]*place{}, map[atoll.MediumID]int{}, map[atoll.MediumID]bool{}
+	all.listed, all.requests, all.deleting = map[atoll.MediumID]*place{}, map[atoll.MediumID]int{}, map[atoll.MediumID]bool{}
 }
 
 func signal(c chan struct{}) {
@@ -71,7 +71,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// enter begins a visit, at a listed place or at one from open.
+// enter begins a request, at a listed place or at one from open.
 func (all *places) enter(b gateway.Bucket, open func() (*place, error)) (*place, error) {
 	all.mu.Lock()
 	now := time.Now()
@@ -79,7 +79,7 @@ func (all *places) enter(b gateway.Bucket, open func() (*place, error)) (*place,
 		all.mu.Unlock()
 		return nil, fmt.Errorf("bucket %q is being deleted: %w", b.Name, atoll.ErrUnavailable)
 	}
-	all.visits[b.ID]++
+	all.requests[b.ID]++
 	if p := all.listed[b.ID]; p != nil && b.Version == "" && p.usable(now) {
 		p.users++
 		p.setIdle(false)
@@ -106,12 +106,12 @@ func (all *places) enter(b gateway.Bucket, open func() (*place, error)) (*place,
 	return p, nil
 }
 
-// leave ends a visit.
+// leave ends a request.
 func (all *places) leave(p *place, stale bool) {
 	all.mu.Lock()
-	all.visits[p.id]--
-	if all.visits[p.id] == 0 {
-		delete(all.visits, p.id)
+	all.requests[p.id]--
+	if all.requests[p.id] == 0 {
+		delete(all.requests, p.id)
 	}
 	if stale && all.listed[p.id] == p {
 		delete(all.listed, p.id)
@@ -137,7 +137,7 @@ func (all *places) drop(p *place) {
 	}
 }
 
-// exclude refuses new visits of a bucket until end is called. others counts those under way besides the caller's.
+// exclude refuses new requests for a bucket until end is called. others counts those under way besides the caller's.
 func (all *places) exclude(b gateway.Bucket) (others func() int, end func(), err error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -148,7 +148,7 @@ func (all *places) exclude(b gateway.Bucket) (others func() int, end func(), err
 	others = func() int {
 		all.mu.Lock()
 		defer all.mu.Unlock()
-		return all.visits[b.ID] - 1
+		return all.requests[b.ID] - 1
 	}
 	return others, func() {
 		all.mu.Lock()

@@ -35,7 +35,7 @@ func (b client) announce(target string, size int64, header ...string) response {
 }
 
 func (c *cluster) tooLarge(t *testing.T) {
-	const most = 5 << 30
+	const limit = 5 << 30
 	b := c.bucket(t, "too-large")
 	files, leave := c.files(t, b.bucket)
 	defer leave()
@@ -49,18 +49,18 @@ func (c *cluster) tooLarge(t *testing.T) {
 	for _, target := range targets {
 		for _, at := range []client{b, b.at(c.primary)} {
 			for _, header := range [][]string{{"Expect", "100-continue"}, nil} {
-				if got := at.announce(target, most+1, header...); got.status != 400 || got.field("Code") != "EntityTooLarge" {
+				if got := at.announce(target, limit+1, header...); got.status != 400 || got.field("Code") != "EntityTooLarge" {
 					t.Fatalf("PUT %s with %q: status %d: %s", target, header, got.status, got.body)
 				}
 			}
 			at.want("EntityTooLarge", "PUT", target, "0\r\n\r\n",
-				"X-Amz-Content-Sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", "X-Amz-Decoded-Content-Length", fmt.Sprint(int64(most+1)))
+				"X-Amz-Content-Sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", "X-Amz-Decoded-Content-Length", fmt.Sprint(int64(limit+1)))
 		}
 	}
 	b.wantList("", "")
 	wantEqual(t, "the listed part", b.want(200, "GET", upload, "").field("PartNumber"), "")
 	wantEqual(t, "the usage", usage(), before)
 	for _, target := range targets {
-		wantEqual(t, "the status for the largest "+target, b.announce(target, most, "Expect", "100-continue").status, http.StatusContinue)
+		wantEqual(t, "the status for the largest "+target, b.announce(target, limit, "Expect", "100-continue").status, http.StatusContinue)
 	}
 }

@@ -235,9 +235,9 @@ func (c *loadedCluster) exceed(times int) {
 	for key := 1; key < times; key++ {
 		crowds = append(crowds, c.startCrowd(key, c.period))
 	}
-	rate, least := rateOver(length, crowds...)
-	c.logf(figureMark+"the best rate is %.0f writes a second; of %d times that, %.0f go through, and the slowest medium gets %.2f of its share", best, times, rate, least)
-	if rate < shareOfBestRate*best || least < 0.5 {
+	rate, slowest := rateOver(length, crowds...)
+	c.logf(figureMark+"the best rate is %.0f writes a second; of %d times that, %.0f go through, and the slowest medium gets %.2f of its share", best, times, rate, slowest)
+	if rate < shareOfBestRate*best || slowest < 0.5 {
 		c.failf("want %v of the best rate, and half of its share for each medium", shareOfBestRate)
 	}
 	c.period = usual
@@ -254,7 +254,7 @@ func (c *loadedCluster) exceed(times int) {
 }
 
 // rateOver waits, and returns the writes a second, and those of the slowest medium as a part of the average.
-func rateOver(length time.Duration, crowds ...*crowd) (rate, least float64) {
+func rateOver(length time.Duration, crowds ...*crowd) (rate, slowest float64) {
 	writes, total := make([]int, len(crowds[0].writers)), 0
 	count := func(sign int) {
 		for _, c := range crowds {

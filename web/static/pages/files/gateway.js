@@ -54,7 +54,7 @@ export async function readEntries(url, signal) {
 }
 
 /**
- * Stores a file. It uses XMLHttpRequest because fetch tells nothing of an upload's progress.
+ * Stores a file. It uses XMLHttpRequest because fetch does not report an upload's progress.
  * @param {string} url
  * @param {Blob} content
  * @param {{headers: Record<string, string>, signal: AbortSignal, progress: (bytes: number) => void}} options

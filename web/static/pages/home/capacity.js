@@ -15,7 +15,7 @@ const parts = [
 ]
 
 /**
- * Tells the space for new data. While fewer nodes are up than a medium has replicas, new data gets one replica less, or none.
+ * Shows the space for new data. While fewer nodes are up than a medium has replicas, new data gets one replica less, or none.
  * @param {number} raw bytes that are available
  * @param {number} replicas
  * @param {number} nodes that are up

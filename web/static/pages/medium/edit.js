@@ -99,7 +99,7 @@ export const toggleBucket = medium => {
 export const rename = ({ name, ...medium }) => ask({
   title: `Rename ${name}`,
   note: isBucket({ name, ...medium })
-    ? 'S3 clients need the new name at once. The bucket keeps its policy and its access keys. In a directory, it is not served.'
+    ? 'S3 clients need the new name immediately. The bucket keeps its policy and its access keys. In a directory, it is not served.'
     : 'Clients need the new name when they next connect.',
   button: 'Rename',
   fields: [{ name: 'to', label: 'New name', value: name }],

@@ -23,23 +23,23 @@ import (
 //	reply    1 byte: 1 those requests have ended; 2 the gateway has no clients left, but the
 //	         primary may still run their requests; 3 they still run, so ask again;
 //	         any other value counts as no reply
-const settleALPN = "atoll-nbd-settle/1"
+const drainALPN = "atoll-nbd-settle/1"
 
 const (
 	// busyAfter is when a gateway replies that the requests still run.
-	busyAfter = nbd.SettleTimeout + time.Second
-	// settleTimeout bounds the wait for a server that keeps its lease and its link.
-	settleTimeout = busyAfter + 2*time.Second
-	// settleDialTimeout is short, because a dial does not notice that its link breaks.
-	settleDialTimeout = 2 * time.Second
+	busyAfter = nbd.DrainTimeout + time.Second
+	// drainTimeout bounds the wait for a server that keeps its lease and its link.
+	drainTimeout = busyAfter + 2*time.Second
+	// drainDialTimeout is short, because a dial does not notice that its link breaks.
+	drainDialTimeout = 2 * time.Second
 )
 
-type settleRequest struct {
+type drainRequest struct {
 	Gateway  atoll.UUID
 	RelayFor atoll.MediumID
 }
 
-func readSettleRequest(in io.Reader) (r settleRequest, err error) {
+func readDrainRequest(in io.Reader) (r drainRequest, err error) {
 	err = binary.Read(in, binary.BigEndian, &r)
 	return r, err
 }
@@ -49,18 +49,18 @@ type gatewayState byte
 
 const (
 	gatewaySilent gatewayState = iota
-	gatewaySettled
+	gatewayDrained
 	gatewayClosed
 	gatewayBusy
 )
 
-// askToSettle has the gateway of a record settle its connections.
-func (fs *followers) askToSettle(ctx context.Context, g catalog.VolumeGateway) gatewayState {
+// askToDrain has the gateway of a record drain its connections.
+func (fs *followers) askToDrain(ctx context.Context, g catalog.VolumeGateway) gatewayState {
 	if g.RunsAt(fs.s.env.Session().Process()) {
-		return fs.settle(ctx, g.ID)
+		return fs.drain(ctx, g.ID)
 	}
 	if server := fs.serverOf(g); server != nil {
-		return settleRequest{Gateway: g.ID}.send(ctx, server)
+		return drainRequest{Gateway: g.ID}.send(ctx, server)
 	}
 	return gatewaySilent
 }
@@ -74,12 +74,12 @@ func (fs *followers) serverOf(g catalog.VolumeGateway) *route.Remote {
 	return nil
 }
 
-func (r settleRequest) send(ctx context.Context, to *route.Remote) gatewayState {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+func (r drainRequest) send(ctx context.Context, to *route.Remote) gatewayState {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	dialing, stop := context.WithTimeout(ctx, settleDialTimeout)
+	dialing, stop := context.WithTimeout(ctx, drainDialTimeout)
 	defer stop()
-	conn, err := to.Dial(dialing, settleALPN)
+	conn, err := to.Dial(dialing, drainALPN)
 	if err != nil {
 		return gatewaySilent
 	}
@@ -89,7 +89,7 @@ func (r settleRequest) send(ctx context.Context, to *route.Remote) gatewayState 
 }
 
 // exchange sends the request and reads its reply.
-func (r settleRequest) exchange(conn io.ReadWriter) gatewayState {
+func (r drainRequest) exchange(conn io.ReadWriter) gatewayState {
 	var reply [1]byte
 	err := binary.Write(conn, binary.BigEndian, r)
 	if err == nil {
@@ -101,29 +101,29 @@ func (r settleRequest) exchange(conn io.ReadWriter) gatewayState {
 	return gatewayState(reply[0])
 }
 
-// serveSettle answers one connection of settleALPN.
-func (fs *followers) serveSettle(ctx context.Context, conn net.Conn) {
+// serveDrain answers one connection of drainALPN.
+func (fs *followers) serveDrain(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
-	if r, err := readSettleRequest(conn); err == nil {
-		_, _ = conn.Write([]byte{byte(fs.answerSettle(ctx, r))}) // The other server asks again without a reply.
+	if r, err := readDrainRequest(conn); err == nil {
+		_, _ = conn.Write([]byte{byte(fs.answerDrain(ctx, r))}) // The other server asks again without a reply.
 	}
 }
 
-func (fs *followers) answerSettle(ctx context.Context, r settleRequest) gatewayState {
+func (fs *followers) answerDrain(ctx context.Context, r drainRequest) gatewayState {
 	if r.RelayFor == 0 {
-		return fs.settle(ctx, r.Gateway)
+		return fs.drain(ctx, r.Gateway)
 	}
 	list, _ := fs.s.env.Catalog.VolumeGateways(ctx, r.RelayFor)
 	if i := slices.IndexFunc(list, func(g catalog.VolumeGateway) bool { return g.ID == r.Gateway }); i >= 0 {
-		return fs.askToSettle(ctx, list[i])
+		return fs.askToDrain(ctx, list[i])
 	}
 	return gatewayBusy // The record is gone or was not read, so the other server lists the gateways again.
 }
 
-func (fs *followers) settle(ctx context.Context, id atoll.UUID) gatewayState {
+func (fs *followers) drain(ctx context.Context, id atoll.UUID) gatewayState {
 	ctx, cancel := context.WithTimeout(ctx, busyAfter)
 	defer cancel()
 	found, ok := fs.byID.Load(id)
@@ -132,10 +132,10 @@ func (fs *followers) settle(ctx context.Context, id atoll.UUID) gatewayState {
 	}
 	f := found.(*FailoverDevice)
 	switch {
-	case f.At.Load() != nil && fs.s.nbd.Settle(ctx, f.dev) != nil:
+	case f.At.Load() != nil && fs.s.nbd.Drain(ctx, f.dev) != nil:
 		return gatewayBusy
 	case f.Lost.Load(), fs.life.Err() != nil: // A call may have returned before its outcome was known.
 		return gatewayClosed
 	}
-	return gatewaySettled
+	return gatewayDrained
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// SettleTimeout is how long Settle lets a client leave a reply unacknowledged or a write half sent.
-	SettleTimeout = 10 * time.Second
+	// DrainTimeout is how long Drain lets a client leave a reply unacknowledged or a write half sent.
+	DrainTimeout = 10 * time.Second
 	// proxyLag is how long a proxy may go on acknowledging replies after it has passed one to a client that has left.
 	proxyLag = 100 * time.Millisecond
 )
@@ -24,25 +24,25 @@ type tcpProgress struct {
 	acked, total uint64 // The peer has acknowledged acked of the total bytes that were written.
 }
 
-// Settle returns once no request that has reached this server can still change a device, if its
+// Drain returns once no request that has reached this server can still change a device, if its
 // client abandoned the connection before the call. It extends N4 to clients that reconnect at another
 // server, whose old connection may still look open here. It returns ErrBusy if ctx ends first.
-func (s *Server) Settle(ctx context.Context, dev Device) error {
+func (s *Server) Drain(ctx context.Context, dev Device) error {
 	var group errgroup.Group
 	for _, c := range s.list() {
 		c.mu.Lock()
 		uses := c.mu.dev == dev
 		c.mu.Unlock()
 		if uses {
-			group.Go(func() error { return c.settle(ctx, dev) })
+			group.Go(func() error { return c.drain(ctx, dev) })
 		}
 	}
 	return group.Wait()
 }
 
-// settle waits until a connection is idle, has ended, or keeps acknowledging new replies, which a
+// drain waits until a connection is idle, has ended, or keeps acknowledging new replies, which a
 // closed socket does not do.
-func (c *conn) settle(ctx context.Context, dev Device) error {
+func (c *conn) drain(ctx context.Context, dev Device) error {
 	var proof liveness
 	var silence clientSilence
 	for backoff := retry.NewBackoff(time.Millisecond, 20*time.Millisecond); ; {
@@ -53,11 +53,11 @@ func (c *conn) settle(ctx context.Context, dev Device) error {
 			if c.hurry(ctx) {
 				return nil
 			}
-		case !isTCP: // A Unix socket shows at once that its client has left.
+		case !isTCP: // A Unix socket shows immediately that its client has left.
 			return nil
 		case p.drained && !arriving && c.inFlight.Load() == 0, proof.observe(p, time.Now()):
 			return nil
-		case silence.observe(p, arriving, c.in.moved.Load(), time.Now()) > SettleTimeout:
+		case silence.observe(p, arriving, c.in.moved.Load(), time.Now()) > DrainTimeout:
 			c.s.o.Log.Warn("stalled client disconnected, because its export was opened at another server", "peer", c.peer)
 			c.hangup()
 		}

@@ -32,8 +32,8 @@ import (
 // ALPN names the mounts of file systems among servers.
 const ALPN = "atoll-files/1"
 
-// farRequest is the first line.
-type farRequest struct {
+// mountRequest is the first line.
+type mountRequest struct {
 	Name      string `json:"name"`
 	Path      string `json:"path,omitempty"`
 	Exclusive bool   `json:"exclusive,omitempty"`
@@ -42,18 +42,18 @@ type farRequest struct {
 	Handle atoll.UUID `json:"handle,omitzero"` // Handle names the mount in requests for locations.
 }
 
-// farReply is the second. Code is empty if all is well.
-type farReply struct {
+// mountReply is the second. Code is empty if all is well.
+type mountReply struct {
 	Code    string `json:"code,omitempty"`
 	Message string `json:"message,omitempty"`
 	Hint    string `json:"hint,omitempty"`
 }
 
-// attachFar mounts what another server has open.
-func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
+// attachRemote mounts what another server has open.
+func (f *Mounts) attachRemote(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
 	r := m.record()
-	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags), Place: f.place(m), Handle: locate.NewHandle()}
-	conn, err := dialFar(ctx, n, q)
+	q := mountRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags), Place: f.place(m), Handle: locate.NewHandle()}
+	conn, err := dialMount(ctx, n, q)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
@@ -77,8 +77,8 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 	return &mounted{mount, &mediaset.EngineHandle{Ended: mount.Lost(), Rec: n.Rec, Leave: func() {}}}, nil
 }
 
-// dialFar asks a server to serve a mount.
-func dialFar(ctx context.Context, n *route.Remote, q farRequest) (net.Conn, error) {
+// dialMount asks a server to serve a mount.
+func dialMount(ctx context.Context, n *route.Remote, q mountRequest) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	dialed, err := n.Dial(ctx, ALPN)
@@ -88,7 +88,7 @@ func dialFar(ctx context.Context, n *route.Remote, q farRequest) (net.Conn, erro
 	conn := dialed.(*tls.Conn)
 	stop := context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })
 	defer stop()
-	var r farReply
+	var r mountReply
 	err = json.NewEncoder(conn).Encode(q)
 	if err == nil {
 		err = readLine(conn, &r)
@@ -107,8 +107,8 @@ func dialFar(ctx context.Context, n *route.Remote, q farRequest) (net.Conn, erro
 
 // readLine reads a line of JSON from who waits for an answer to it.
 func readLine(conn net.Conn, v any) error {
-	const most = 16 << 10
-	text, err := bufio.NewReaderSize(conn, most).ReadSlice('\n')
+	const maxLine = 16 << 10
+	text, err := bufio.NewReaderSize(conn, maxLine).ReadSlice('\n')
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (f *Mounts) serveRemote(ctx context.Context, conn net.Conn) {
 }
 
 func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
-	var q farRequest
+	var q mountRequest
 	if err := conn.SetDeadline(time.Now().Add(await.Limit)); err != nil {
 		return err
 	}
@@ -140,26 +140,26 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	visit, root, err := f.receive(ctx, q)
-	r := farReply{}
+	local, root, err := f.receive(ctx, q)
+	r := mountReply{}
 	if err != nil {
-		r = farReply{api.KindName(err), err.Error(), api.Hint(err)}
+		r = mountReply{api.KindName(err), err.Error(), api.Hint(err)}
 	} else {
-		defer visit.Leave()
+		defer local.Leave()
 	}
 	jerr := json.NewEncoder(conn).Encode(r)
 	if err != nil || jerr != nil {
 		return cmp.Or(err, jerr)
 	}
-	o := fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Locations: f.locations(visit, q.Handle), Log: f.log}
-	return f.serveVisit(ctx, conn, visit, q.Path, o)
+	o := fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Locations: f.locations(local, q.Handle), Log: f.log}
+	return f.serveLocal(ctx, conn, local, q.Path, o)
 }
 
-// serveVisit answers a kernel elsewhere until it, the file system or this server ends.
-func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Local, path string, o fuse.Options) error {
-	f.count(visit.Rec.ID, 1)
-	defer f.count(visit.Rec.ID, -1)
-	defer f.noteRemoteMount(conn, visit.Rec.ID, o)()
+// serveLocal answers a kernel elsewhere until it, the file system or this server ends.
+func (f *Mounts) serveLocal(ctx context.Context, conn net.Conn, local *route.Local, path string, o fuse.Options) error {
+	f.count(local.Rec.ID, 1)
+	defer f.count(local.Rec.ID, -1)
+	defer f.noteRemoteMount(conn, local.Rec.ID, o)()
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
@@ -167,18 +167,18 @@ func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Loc
 	defer cancel()
 	f.guests.Go(func() {
 		select {
-		case <-visit.Ended:
+		case <-local.Ended:
 			cancel()
 		case <-ctx.Done():
 		}
 	})
-	if o.Versions == nil && visit.Open != nil {
-		o.Versions = f.versions(o.Name, visit.Open)
+	if o.Versions == nil && local.Open != nil {
+		o.Versions = f.versions(o.Name, local.Open)
 	}
 	o.Leaving, o.Budget = f.ctx.Done(), f.env.Memory
-	o.Usage = usageOf(visit, conn)
-	defer allowFollowing(visit, path, o)()
-	return fuse.Serve(ctx, visit.Engine.(*fs.FS), conn, o)
+	o.Usage = usageOf(local, conn)
+	defer allowFollowing(local, path, o)()
+	return fuse.Serve(ctx, local.Engine.(*fs.FS), conn, o)
 }
 
 // enter counts a guest, whom stop waits for; false if the server is stopping.
@@ -215,18 +215,18 @@ func (d *fileGateway) mount(w http.ResponseWriter, r *http.Request) {
 		defer leave()
 	}
 	name, path, err := files.Parse(r.URL.EscapedPath())
-	var visit *route.Local
+	var local *route.Local
 	o := fuse.Options{Name: name, Log: f.log}
 	if err == nil && isUserMount(r) {
-		visit, o, err = f.openForUser(r, name, path)
+		local, o, err = f.openForUser(r, name, path)
 	} else if err == nil {
-		visit, o.Root, err = f.receive(r.Context(), farRequest{Name: name, Path: path})
+		local, o.Root, err = f.receive(r.Context(), mountRequest{Name: name, Path: path})
 	}
 	if err != nil {
 		d.web.Fail(w, r, err)
 		return
 	}
-	defer visit.Leave()
+	defer local.Leave()
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		d.web.Fail(w, r, err)
@@ -235,7 +235,7 @@ func (d *fileGateway) mount(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(f.cutoff, func() { _ = conn.Close() })()
 	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
 	if err == nil {
-		err = f.serveVisit(r.Context(), conn, visit, path, o)
+		err = f.serveLocal(r.Context(), conn, local, path, o)
 	}
 	if err != nil {
 		f.log.Warn("mount of a client not served", "peer", r.RemoteAddr, "medium", name, "err", err)
@@ -249,18 +249,18 @@ func mayMount(r *http.Request) bool {
 }
 
 // receive opens what another server wants to mount.
-func (f *Mounts) receive(ctx context.Context, q farRequest) (*route.Local, uint64, error) {
-	visit, remote, err := f.open(ctx, q.Name, route.PreferHere)
+func (f *Mounts) receive(ctx context.Context, q mountRequest) (*route.Local, uint64, error) {
+	local, remote, err := f.open(ctx, q.Name, route.PreferHere)
 	if remote != nil {
 		err = fmt.Errorf("file system %q has moved to server %s: %w", q.Name, remote.Process.Host, atoll.ErrBusy)
 	}
 	if err != nil {
 		return nil, 0, err
 	}
-	root, err := subdirectory(visit.Engine.(*fs.FS), q.Path)
+	root, err := subdirectory(local.Engine.(*fs.FS), q.Path)
 	if err != nil {
-		visit.Leave()
+		local.Leave()
 		return nil, 0, err
 	}
-	return visit, root, nil
+	return local, root, nil
 }

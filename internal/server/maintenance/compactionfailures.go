@@ -11,28 +11,28 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// failedVisits remembers the closed media whose last compaction has failed. A job visits a medium rarely and
+// compactionFailures remembers the closed media whose last compaction has failed. A job compacts a medium rarely and
 // succeeds in between, so without it no job would ever count as failing. One goroutine uses it.
-type failedVisits map[atoll.MediumID]failedVisit
+type compactionFailures map[atoll.MediumID]compactionFailure
 
-type failedVisit struct {
-	count int // So many visits in a row have failed.
+type compactionFailure struct {
+	count int // So many attempts in a row have failed.
 	err   error
 }
 
-// note records the outcome of a visit, and warns of a failure.
-func (f failedVisits) note(w *Worker, id atoll.MediumID, err error) {
+// note records the outcome of an attempt, and warns of a failure.
+func (f compactionFailures) note(w *Worker, id atoll.MediumID, err error) {
 	if err == nil {
 		delete(f, id)
 		return
 	}
-	f[id] = failedVisit{f[id].count + 1, err}
+	f[id] = compactionFailure{f[id].count + 1, err}
 	w.log.Warn("closed medium not compacted; retrying", "medium", id, "failures", f[id].count, "err", err)
 }
 
 // lasting returns the error of a medium that has failed repeatedly. It forgets those that were removed or opened,
 // since a primary compacts its own media.
-func (f failedVisits) lasting(ctx context.Context, w *Worker) error {
+func (f compactionFailures) lasting(ctx context.Context, w *Worker) error {
 	for _, id := range slices.Sorted(maps.Keys(f)) {
 		if f[id].count < 2 {
 			continue

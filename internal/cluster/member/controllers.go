@@ -24,10 +24,10 @@ import (
 
 // A controller is a server that keeps a copy of the catalog and votes on its
 // changes: a member of the embedded etcd. The others reach the catalog through
-// tunnels to controllers. A running server takes and leaves that office without a
+// tunnels to controllers. A running server takes and leaves that role without a
 // break: everything in it speaks to the catalog through a kv.Switch.
 //
-// Each controller keeps the cluster's authority too, so that any of them admits
+// Each controller keeps the cluster's CA too, so that any of them admits
 // servers and renews certificates.
 
 // ControllerRole is the role of servers that run the control loops.
@@ -37,8 +37,8 @@ const ControllerRole = "controller"
 // writes slower.
 const maxControllers = 5
 
-// office is this server's way to the catalog.
-type office struct {
+// etcdAccess is how this server reaches the catalog.
+type etcdAccess struct {
 	way      *kv.Switch // nil with an external etcd
 	route    *kv.Switch // leads to way, or to fallback while there is one
 	fallback atomic.Pointer[quorumMember]
@@ -47,7 +47,7 @@ type office struct {
 	problems   atomic.Pointer[[]catalog.Problem] // watchController sets them.
 	unverified *kv.History                       // unverified is the member's history at the server's start, or nil.
 
-	changing chan struct{} // room for one: whoever takes or leaves office, or maintains etcd
+	changing chan struct{} // a lock, held to take or leave the controller role, or to maintain etcd
 	monitor  etcdMonitor
 	mu       struct {
 		sync.Mutex                // held for memory work only
@@ -58,40 +58,40 @@ type office struct {
 	}
 }
 
-func newOffice() *office {
-	o := &office{changing: make(chan struct{}, 1)}
-	o.mu.changed = make(chan struct{})
-	return o
+func newEtcdAccess() *etcdAccess {
+	e := &etcdAccess{changing: make(chan struct{}, 1)}
+	e.mu.changed = make(chan struct{})
+	return e
 }
 
 // member returns the embedded etcd, nil while there is none.
-func (o *office) member() *kv.EtcdServer {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.mu.etcd
+func (e *etcdAccess) member() *kv.EtcdServer {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.mu.etcd
 }
 
 // tunnels returns the sockets that lead to controllers.
-func (o *office) tunnels() []*etcdProxy {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.mu.proxies
+func (e *etcdAccess) tunnels() []*etcdProxy {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.mu.proxies
 }
 
 // store returns the etcd cluster as this server reaches it.
-func (o *office) store() *kv.Etcd {
-	if q := o.fallback.Load(); q != nil {
+func (e *etcdAccess) store() *kv.Etcd {
+	if q := e.fallback.Load(); q != nil {
 		return q.store
 	}
-	return o.usualStore()
+	return e.usualStore()
 }
 
 // withStore runs a call that can be repeated. The server closes a client when it changes to another, so a
 // call that has failed meanwhile is repeated with the new one.
-func (o *office) withStore(ctx context.Context, call func(*kv.Etcd) error) error {
-	for store := o.store(); ; {
+func (e *etcdAccess) withStore(ctx context.Context, call func(*kv.Etcd) error) error {
+	for store := e.store(); ; {
 		err := call(store)
-		next := o.store()
+		next := e.store()
 		if err == nil || ctx.Err() != nil || next == store || next == nil {
 			return err
 		}
@@ -99,49 +99,49 @@ func (o *office) withStore(ctx context.Context, call func(*kv.Etcd) error) error
 	}
 }
 
-func (o *office) listMembers(ctx context.Context) (members []kv.Member, err error) {
-	err = o.withStore(ctx, func(store *kv.Etcd) error {
+func (e *etcdAccess) listMembers(ctx context.Context) (members []kv.Member, err error) {
+	err = e.withStore(ctx, func(store *kv.Etcd) error {
 		members, err = store.Members(ctx)
 		return err
 	})
 	return members, err
 }
 
-func (o *office) removeMember(ctx context.Context, peer string) error {
-	return o.withStore(ctx, func(store *kv.Etcd) error { return removeMember(ctx, store, peer) })
+func (e *etcdAccess) removeMember(ctx context.Context, peer string) error {
+	return e.withStore(ctx, func(store *kv.Etcd) error { return removeMember(ctx, store, peer) })
 }
 
 // usualStore is store without regard to a fallback.
-func (o *office) usualStore() *kv.Etcd {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.mu.etcd != nil {
-		return o.mu.etcd.KV()
+func (e *etcdAccess) usualStore() *kv.Etcd {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.mu.etcd != nil {
+		return e.mu.etcd.KV()
 	}
-	return o.mu.dialed
+	return e.mu.dialed
 }
 
 // set notes another way and returns the one before.
-func (o *office) set(etcd *kv.EtcdServer, proxies []*etcdProxy, dialed *kv.Etcd) (*kv.EtcdServer, []*etcdProxy, *kv.Etcd) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	a, b, c := o.mu.etcd, o.mu.proxies, o.mu.dialed
-	o.mu.etcd, o.mu.proxies, o.mu.dialed = etcd, proxies, dialed
-	close(o.mu.changed)
-	o.mu.changed = make(chan struct{})
+func (e *etcdAccess) set(etcd *kv.EtcdServer, proxies []*etcdProxy, dialed *kv.Etcd) (*kv.EtcdServer, []*etcdProxy, *kv.Etcd) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	a, b, c := e.mu.etcd, e.mu.proxies, e.mu.dialed
+	e.mu.etcd, e.mu.proxies, e.mu.dialed = etcd, proxies, dialed
+	close(e.mu.changed)
+	e.mu.changed = make(chan struct{})
 	return a, b, c
 }
 
-// changed returns a channel that closes when the office is taken or left.
-func (o *office) changed() <-chan struct{} {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.mu.changed
+// changed returns a channel that closes when the controller role is taken or left.
+func (e *etcdAccess) changed() <-chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.mu.changed
 }
 
 // close ends the way to the catalog.
-func (o *office) close() error {
-	etcd, proxies, dialed := o.set(nil, nil, nil)
+func (e *etcdAccess) close() error {
+	etcd, proxies, dialed := e.set(nil, nil, nil)
 	err := closeTunnels(proxies, dialed)
 	if etcd != nil {
 		err = errors.Join(err, etcd.Close())
@@ -155,7 +155,7 @@ func (s *Membership) Controls() bool {
 	if len(s.cfg.Etcd) > 0 {
 		return s.cfg.has(ControllerRole)
 	}
-	return s.office.member() != nil
+	return s.etcdAccess.member() != nil
 }
 
 // Roles are what this server does now.
@@ -170,7 +170,7 @@ func (s *Membership) Roles() []string {
 // ReachCatalog makes this server's way to the catalog.
 func (s *Membership) ReachCatalog(ctx context.Context) (kv.KV, error) {
 	if s.cfg.Store != nil {
-		s.office.monitor.setStatus(kv.EtcdStatus{Quota: s.cfg.EtcdQuota, Leader: true}, nil)
+		s.etcdAccess.monitor.setStatus(kv.EtcdStatus{Quota: s.cfg.EtcdQuota, Leader: true}, nil)
 		return s.cfg.Store, nil
 	}
 	if len(s.cfg.Etcd) > 0 {
@@ -178,7 +178,7 @@ func (s *Membership) ReachCatalog(ctx context.Context) (kv.KV, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.office.set(nil, nil, client)
+		s.etcdAccess.set(nil, nil, client)
 		s.monitorEtcd(ctx)
 		return client, nil
 	}
@@ -186,10 +186,10 @@ func (s *Membership) ReachCatalog(ctx context.Context) (kv.KV, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.office.way = kv.NewSwitch(client)
-	s.office.route = kv.NewSwitch(s.office.way)
+	s.etcdAccess.way = kv.NewSwitch(client)
+	s.etcdAccess.route = kv.NewSwitch(s.etcdAccess.way)
 	s.monitorEtcd(ctx)
-	return s.office.route, nil
+	return s.etcdAccess.route, nil
 }
 
 // ownWay starts the embedded etcd of a controller, or else the tunnels to those of
@@ -208,12 +208,12 @@ func (s *Membership) ownWay(ctx context.Context) (kv.KV, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.home.rec.Served { // before anybody joins and is told the former address
+	if s.home.rec.Served { // before anybody joins and learns the former address
 		if err := etcd.Announce(ctx); err != nil {
 			s.log.Debug("address of this controller not announced; retrying", "err", err)
 		}
 	}
-	s.office.set(etcd, nil, nil)
+	s.etcdAccess.set(etcd, nil, nil)
 	return etcd.KV(), nil
 }
 
@@ -229,7 +229,7 @@ func answers(ctx context.Context, addr string) bool {
 	return c.Close() == nil
 }
 
-// dismiss has this server go on without the office that it lost while it was away.
+// dismiss has this server go on without the controller role that it lost while it was away.
 func (s *Membership) dismiss(ctx context.Context) (kv.KV, error) {
 	s.log.Warn(replacedMessage)
 	s.keepOldCatalog(ctx)
@@ -245,7 +245,7 @@ func (s *Membership) openTunnels(members []string) (*kv.Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.office.set(nil, proxies, client)
+	s.etcdAccess.set(nil, proxies, client)
 	return client, nil
 }
 
@@ -290,15 +290,15 @@ func (s *Membership) TakeOffice(ctx context.Context, r *atollv1.TakeOfficeReques
 	if err != nil {
 		return nil, fmt.Errorf("install the cluster's CA: %w", err)
 	}
-	if err := s.takeOffice(ctx, ca); err != nil {
+	if err := s.becomeController(ctx, ca); err != nil {
 		return nil, fmt.Errorf("become a controller: %w", err)
 	}
 	return &atollv1.TakeOfficeResponse{}, nil
 }
 
-func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
+func (s *Membership) becomeController(ctx context.Context, ca *pki.CA) error {
 	peer := s.peerAddr()
-	store := s.office.store()
+	store := s.etcdAccess.store()
 	if err := s.home.NoteGeneration(ctx, store); err != nil {
 		return err
 	}
@@ -321,14 +321,14 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
 		defer cancel()
-		err = errors.Join(err, s.office.removeMember(undo, peer))
+		err = errors.Join(err, s.etcdAccess.removeMember(undo, peer))
 		if etcd != nil {
 			err = errors.Join(err, etcd.Close())
 		}
 		return errors.Join(err, s.home.leaveOffice(s.home.rec.Members))
 	}
-	s.office.way.Use(etcd.KV())
-	_, proxies, dialed := s.office.set(etcd, nil, nil)
+	s.etcdAccess.way.Use(etcd.KV())
+	_, proxies, dialed := s.etcdAccess.set(etcd, nil, nil)
 	s.members.SetEtcd(s.home.socket("etcd.sock"))
 	err = errors.Join(s.publishRoles(ctx), closeTunnels(proxies, dialed))
 	s.log.Info("this server is now a controller", "member", s.home.rec.Member, "peer", peer)
@@ -339,7 +339,7 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 // which they do when it has caught up: it answers nobody before.
 func (s *Membership) awaitVote(ctx context.Context, peer string) error {
 	for {
-		members, err := s.office.listMembers(ctx)
+		members, err := s.etcdAccess.listMembers(ctx)
 		if err == nil && slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner && slices.Contains(m.Peers, peer) }) {
 			return nil
 		}
@@ -358,22 +358,22 @@ func (s *Membership) LeaveOffice(ctx context.Context, _ *atollv1.LeaveOfficeRequ
 		return nil, err
 	}
 	defer s.endChange()
-	if s.office.member() == nil {
+	if s.etcdAccess.member() == nil {
 		return &atollv1.LeaveOfficeResponse{}, nil
 	}
-	if err := s.leaveOffice(ctx); err != nil {
+	if err := s.leaveControllers(ctx); err != nil {
 		return nil, fmt.Errorf("give up the controller role: %w", err)
 	}
 	return &atollv1.LeaveOfficeResponse{}, nil
 }
 
-// restartEtcd starts the embedded etcd anew if it trusts others than this server does:
+// restartEtcd starts the embedded etcd again if it trusts others than this server does:
 // it reads at its start whom it takes for its peers. Controllers do so one after the
 // other, and reach the catalog through each other meanwhile; one that is alone has its
 // calls wait for a moment.
 func (s *Membership) restartEtcd(ctx context.Context) error {
 	stale := func() (*kv.EtcdServer, bool) {
-		etcd := s.office.member()
+		etcd := s.etcdAccess.member()
 		trusted, err := os.ReadFile(s.home.Path(KeysDir, etcdTrust))
 		return etcd, etcd != nil && (err != nil || string(withoutBackdated(trusted)) != string(s.home.Identity.Member().Trusted()))
 	}
@@ -386,12 +386,12 @@ func (s *Membership) restartEtcd(ctx context.Context) error {
 	defer s.endChange()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	turn, err := s.cat.Campaign(ctx, s.session(), "etcd-restart")
+	election, err := s.cat.Campaign(ctx, s.session(), "etcd-restart")
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if err := turn.Resign(context.WithoutCancel(ctx)); err != nil {
+		if err := election.Resign(context.WithoutCancel(ctx)); err != nil {
 			s.log.Warn("no further controller can be added until this server stops", "err", err)
 		}
 	}()
@@ -408,21 +408,21 @@ func (s *Membership) restartEtcd(ctx context.Context) error {
 		if err != nil {
 			return errors.Join(err, closeTunnels(proxies, around))
 		}
-		s.office.way.Use(around)
+		s.etcdAccess.way.Use(around)
 	} else {
-		s.office.way.Hold()
+		s.etcdAccess.way.Hold()
 	}
 	s.members.SetEtcd("")
 	old.Retire()
 	err = old.Close()
 	etcd, serr := s.startEtcd(ctx)
 	if err = errors.Join(err, serr); etcd == nil {
-		s.office.way.Use(old.KV()) // it is closed, and says so
+		s.etcdAccess.way.Use(old.KV()) // it is closed, and says so
 		s.fail(fmt.Errorf("restart etcd: %w", err))
 		return errors.Join(err, closeTunnels(proxies, around))
 	}
-	s.office.set(etcd, nil, nil)
-	s.office.way.Use(etcd.KV())
+	s.etcdAccess.set(etcd, nil, nil)
+	s.etcdAccess.way.Use(etcd.KV())
 	s.members.SetEtcd(s.home.socket("etcd.sock"))
 	s.log.Info("etcd restarted with updated CAs")
 	return errors.Join(err, closeTunnels(proxies, around))
@@ -438,7 +438,7 @@ func closeTunnels(proxies []*etcdProxy, client *kv.Etcd) (err error) {
 	return err
 }
 
-func (s *Membership) leaveOffice(ctx context.Context) error {
+func (s *Membership) leaveControllers(ctx context.Context) error {
 	others := s.OtherControllers()
 	if len(others) == 0 {
 		return api.WithHint(fmt.Errorf("no other controller is up: %w", atoll.ErrConflict), `add one first: "atoll controller add"`)
@@ -450,15 +450,15 @@ func (s *Membership) leaveOffice(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, closeTunnels(proxies, client))
 	}
-	etcd := s.office.member()
+	etcd := s.etcdAccess.member()
 	etcd.Retire()
-	s.office.way.Use(client)
+	s.etcdAccess.way.Use(client)
 	if err := client.RemoveMember(ctx, etcd.ID()); err != nil {
-		s.office.way.Use(etcd.KV())
+		s.etcdAccess.way.Use(etcd.KV())
 		return errors.Join(err, closeTunnels(proxies, client))
 	}
 	s.members.SetEtcd("")
-	s.office.set(nil, proxies, client)
+	s.etcdAccess.set(nil, proxies, client)
 	err = errors.Join(s.publishRoles(ctx), etcd.Close(), s.home.leaveOffice(others))
 	s.log.Info("this server is no longer a controller", "member", s.home.rec.Member)
 	return err
@@ -476,24 +476,24 @@ func (s *Membership) OtherControllers() (out []string) {
 }
 
 func (s *Membership) beginChange(ctx context.Context) error {
-	if s.office.way == nil || s.opts.Demo {
+	if s.etcdAccess.way == nil || s.opts.Demo {
 		return fmt.Errorf("this cluster uses an external etcd or is a demo, so its controllers cannot be changed: %w", atoll.ErrUnsupported)
 	}
 	select {
-	case s.office.changing <- struct{}{}:
+	case s.etcdAccess.changing <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("another change of this server's controller role is in progress: %w", atoll.ErrBusy)
 	}
 }
 
-func (s *Membership) endChange() { <-s.office.changing }
+func (s *Membership) endChange() { <-s.etcdAccess.changing }
 
-// settled waits until no change of this server's office is under way.
-func (o *office) settled(ctx context.Context) error {
+// awaitStable waits until no change of this server's controller role is under way.
+func (e *etcdAccess) awaitStable(ctx context.Context) error {
 	select {
-	case o.changing <- struct{}{}:
-		<-o.changing
+	case e.changing <- struct{}{}:
+		<-e.changing
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("a change of this server's controller role is in progress: %w", atoll.ErrBusy)
@@ -536,7 +536,7 @@ func (s *Membership) ListControllers(ctx context.Context, _ *atollv1.ListControl
 	if len(s.cfg.Etcd) > 0 {
 		return nil, api.WithHint(fmt.Errorf("the catalog is in an external etcd: %w", atoll.ErrUnsupported), "list its members with: etcdctl member list")
 	}
-	members, err := s.office.listMembers(ctx)
+	members, err := s.etcdAccess.listMembers(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -568,7 +568,7 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 			return c.Members.AddController
 		})
 	}
-	if err := s.office.settled(ctx); err != nil {
+	if err := s.etcdAccess.awaitStable(ctx); err != nil {
 		return nil, err
 	}
 	now, err := s.ListControllers(ctx, nil)
@@ -621,7 +621,7 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 
 // RemoveController implements MemberService.
 func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
-	if err := s.office.settled(ctx); err != nil {
+	if err := s.etcdAccess.awaitStable(ctx); err != nil {
 		return nil, err
 	}
 	now, err := s.ListControllers(ctx, nil)
@@ -646,7 +646,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 		if err != nil {
 			return nil, fmt.Errorf("server %s: %w", old.Host, err)
 		}
-	} else if err := s.office.removeMember(ctx, old.Address); err != nil {
+	} else if err := s.etcdAccess.removeMember(ctx, old.Address); err != nil {
 		return nil, err
 	}
 	s.note(ctx, catalog.Event{Kind: "controller", Text: "server is no longer a controller", Object: cmp.Or(old.Host, old.Address)})
@@ -722,7 +722,7 @@ func (s *Membership) ask(p catalog.Process, do func(*api.Client) error) error {
 	return do(c)
 }
 
-// viaController passes a call on to a controller, for what needs the authority.
+// viaController passes a call on to a controller, for what needs the CA.
 func viaController[Q, R any](ctx context.Context, s *Membership, q *Q, of func(*api.Client) Method[Q, R]) (*R, error) {
 	if api.Forwarded(ctx) {
 		return nil, fmt.Errorf("this server does not hold the CA's key: %w", atoll.ErrUnsupported)

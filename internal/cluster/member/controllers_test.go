@@ -10,14 +10,14 @@ import (
 )
 
 func TestCallOutlivesFallbackClient(t *testing.T) {
-	var o office
+	var e etcdAccess
 	usual, fallback := new(kv.Etcd), new(kv.Etcd)
-	o.mu.dialed = usual
-	o.fallback.Store(&quorumMember{store: fallback})
+	e.mu.dialed = usual
+	e.fallback.Store(&quorumMember{store: fallback})
 	var used []*kv.Etcd
-	err := o.withStore(t.Context(), func(store *kv.Etcd) error {
+	err := e.withStore(t.Context(), func(store *kv.Etcd) error {
 		used = append(used, store)
-		if o.fallback.Swap(nil) != nil {
+		if e.fallback.Swap(nil) != nil {
 			return atoll.ErrUnreachable
 		}
 		return atoll.ErrDenied

@@ -36,7 +36,7 @@ func testClosedMediumKeepsFailing(t *testing.T) {
 	tender, now := maintenance.NewTender(f.worker), time.Now()
 	passes := func(ctx context.Context, after time.Duration) (errs []error) {
 		now = now.Add(after)
-		for range 3 { // One pass visits the volume, and the others find nothing to do.
+		for range 3 { // One pass opens the volume, and the others find nothing to do.
 			errs = append(errs, tender.CareFor(ctx, now, maintenance.Tight))
 		}
 		return errs

@@ -25,9 +25,9 @@ func goldenExchange(t testing.TB, protocol string) []byte {
 }
 
 // replayExchange decodes a request, sends it to a peer that replies with the rest of p, and returns what was sent.
-func replayExchange(p []byte) (r settleRequest, sent []byte, state gatewayState, err error) {
+func replayExchange(p []byte) (r drainRequest, sent []byte, state gatewayState, err error) {
 	in, out := bytes.NewReader(p), new(bytes.Buffer)
-	if r, err = readSettleRequest(in); err == nil {
+	if r, err = readDrainRequest(in); err == nil {
 		state = r.exchange(struct {
 			io.Reader
 			io.Writer
@@ -39,11 +39,11 @@ func replayExchange(p []byte) (r settleRequest, sent []byte, state gatewayState,
 func TestSettleGolden(t *testing.T) {
 	golden := goldenExchange(t, "settle")
 	request := golden[: len(golden)-1 : len(golden)-1]
-	want := settleRequest{Gateway: atoll.UUID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}, RelayFor: 0x107}
+	want := drainRequest{Gateway: atoll.UUID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}, RelayFor: 0x107}
 	if r, sent, state, err := replayExchange(golden); err != nil || r != want || !bytes.Equal(sent, request) || state != gatewayBusy {
 		t.Errorf("request %+v, sent as %x, reply %d: %v", r, sent, state, err)
 	}
-	for reply, want := range map[string]gatewayState{"": gatewaySilent, "\x01": gatewaySettled, "\x02": gatewayClosed, "\x04": gatewaySilent} {
+	for reply, want := range map[string]gatewayState{"": gatewaySilent, "\x01": gatewayDrained, "\x02": gatewayClosed, "\x04": gatewaySilent} {
 		if _, _, state, _ := replayExchange(append(request, reply...)); state != want {
 			t.Errorf("reply %q is read as %d, want %d", reply, state, want)
 		}
