@@ -173,10 +173,10 @@ bench-files: build ## the same for a mounted file system (needs root)
 	$(GO) run ./bench/files
 
 generate:         ## the API's code (needs protobuf-compiler and libprotobuf-dev)
-	$(GO) build -o bin/ google.golang.org/protobuf/cmd/protoc-gen-go connectrpc.com/connect/cmd/protoc-gen-connect-go
+	$(GO) build -o bin/ google.golang.org/protobuf/cmd/protoc-gen-go connectrpc.com/connect/v2/cmd/protoc-gen-connect-go
 	PATH="$(CURDIR)/bin:$$PATH" protoc -I internal/api -I /usr/include \
 	  --go_out=. --go_opt=module=github.com/atollstore/atoll \
-	  --connect-go_out=. --connect-go_opt=simple,module=github.com/atollstore/atoll internal/api/atoll.proto
+	  --connect-go_out=. --connect-go_opt=module=github.com/atollstore/atoll internal/api/atoll.proto
 
 man: build        ## the man pages, into bin/man
 	bin/atoll man bin/man

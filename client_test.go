@@ -19,7 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -79,11 +81,12 @@ func startFake(t *testing.T) (*fake, string) {
 	dir := t.TempDir()
 	f := &fake{dir: dir, epoch: 1, disks: map[string]*nbdtest.Disk{}, versions: map[string][]*atollv1.Version{}}
 	f.serve(t)
-	mux := http.NewServeMux()
-	mux.Handle(atollv1connect.NewClusterServiceHandler(f))
-	mux.Handle(atollv1connect.NewVolumeServiceHandler(f))
-	mux.Handle(atollv1connect.NewVersionServiceHandler(f))
-	mux.Handle(atollv1connect.NewNamespaceServiceHandler(f))
+	mux, calls := http.NewServeMux(), connect.NewServer()
+	atollv1connect.RegisterClusterServiceHandler(calls, f)
+	atollv1connect.RegisterVolumeServiceHandler(calls, f)
+	atollv1connect.RegisterVersionServiceHandler(calls, f)
+	atollv1connect.RegisterNamespaceServiceHandler(calls, f)
+	connecthttp.Mount(mux, calls)
 	h := &http.Server{Handler: mux}
 	l := listen(t, dir, "api")
 	go h.Serve(l)
@@ -92,18 +95,16 @@ func startFake(t *testing.T) (*fake, string) {
 }
 
 func missing(what, name string) error {
-	return connect.NewError(connect.CodeNotFound, fmt.Errorf("%s %q: does not exist", what, name))
+	return connect.Errorf(connect.CodeNotFound, "%s %q: does not exist", what, name)
 }
 
 // refused is an error with a kind and a hint, as servers send it.
 func refused(code connect.Code, kind, hint string) error {
-	err := connect.NewError(code, errors.New("refused"))
-	d, derr := connect.NewErrorDetail(&atollv1.ErrorDetail{Code: kind, Hint: hint})
-	if derr != nil {
-		return derr
+	d, err := connectproto.NewErrorDetail(&atollv1.ErrorDetail{Code: kind, Hint: hint})
+	if err != nil {
+		return err
 	}
-	err.AddDetail(d)
-	return err
+	return connect.NewError(code, "refused").WithDetail(d)
 }
 
 func (f *fake) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
@@ -235,7 +236,7 @@ func (f *fake) CloneVersion(_ context.Context, r *atollv1.CloneVersionRequest) (
 	return f.volume(r.Name), nil
 }
 
-func (f *fake) Diff(ctx context.Context, r *atollv1.DiffRequest, s *connect.ServerStream[atollv1.DiffResponse]) error {
+func (f *fake) Diff(ctx context.Context, r *atollv1.DiffRequest, s atollv1connect.VersionServiceDiffServerStream) error {
 	f.mu.Lock()
 	d := f.disks[r.Name]
 	f.mu.Unlock()

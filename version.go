@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
@@ -172,23 +173,16 @@ type Extent struct {
 // not to the size. An error is the last thing it yields.
 func (c *Client) Diff(ctx context.Context, name, from string) iter.Seq2[Extent, error] {
 	return func(yield func(Extent, error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		stream, err := c.api.Versions.Diff(ctx, &atollv1.DiffRequest{Name: name, From: from})
-		if err != nil {
-			yield(Extent{}, err)
-			return
-		}
-		defer stream.Close()
-		for stream.Receive() {
-			for _, e := range stream.Msg().Extents {
+		for m, err := range api.Messages(c.api.Versions.Diff(ctx, &atollv1.DiffRequest{Name: name, From: from})) {
+			if err != nil {
+				yield(Extent{}, err)
+				return
+			}
+			for _, e := range m.Extents {
 				if !yield(Extent{e.Offset, e.Length, e.Zero}, nil) {
 					return
 				}
 			}
-		}
-		if err := stream.Err(); err != nil {
-			yield(Extent{}, err)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -9,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
-	"google.golang.org/protobuf/types/dynamicpb"
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -29,6 +30,30 @@ func (a *auditTrail) Authorize(context.Context, Caller, any) error { return a.re
 func (a *auditTrail) Conceal(context.Context, Caller, any) error   { return nil }
 func (a *auditTrail) Noted(_ context.Context, c Call)              { a.calls = append(a.calls, c) }
 
+// emptyStream has an empty request, and drops what is sent.
+type emptyStream struct{}
+
+func (emptyStream) Receive(any) error  { return nil }
+func (emptyStream) SendHeaders() error { return nil }
+func (emptyStream) Send(any) error     { return nil }
+
+// serveMethod serves a method by a handler that fails with result, or else has an empty response.
+func serveMethod(method protoreflect.MethodDescriptor, trail *auditTrail, result error) (_ *connect.Server, procedure string) {
+	spec := connect.Spec{Schema: method, Procedure: "/" + string(method.Parent().FullName()) + "/" + string(method.Name())}
+	if method.IsStreamingServer() {
+		spec.StreamType = connect.StreamTypeServer
+	}
+	server := connect.NewServer(serverInterceptor{rights: trail, calls: trail, monitor: &fakeBackend{}}.wrap)
+	server.Register(connect.Method{Spec: spec, Handler: func(_ context.Context, _ connect.Spec, stream connect.ServerStream) error {
+		response, err := newMessage(method.Output())
+		if err = cmp.Or(err, result); err != nil {
+			return err
+		}
+		return stream.Send(response)
+	}})
+	return server, spec.Procedure
+}
+
 // A call may go unrecorded only if clients repeat it as a read, or if it is listed here.
 func TestEveryChangeIsNoted(t *testing.T) {
 	unrecorded := strings.Fields("Authenticate CheckRemote CheckVolume WatchFreeze ExchangeMirror KeepImport LogRecord Join")
@@ -37,6 +62,9 @@ func TestEveryChangeIsNoted(t *testing.T) {
 		for methods, j := services.Get(i).Methods(), 0; j < methods.Len(); j++ {
 			method := methods.Get(j)
 			name := string(method.Name())
+			if method.IsStreamingClient() {
+				t.Errorf("%s takes a stream, but the interceptor reads only one request", name)
+			}
 			reads := onlyReads(&http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/" + string(method.Parent().FullName()) + "/" + name}})
 			changes := !reads && !slices.Contains(unrecorded, name)
 			for _, c := range []struct {
@@ -54,14 +82,12 @@ func TestEveryChangeIsNoted(t *testing.T) {
 				{Caller{Root: true, Member: "server"}, nil, nil, false},
 			} {
 				trail := &auditTrail{refusal: c.refusal}
-				call := serverInterceptor{rights: trail, calls: trail, monitor: &fakeBackend{}}.WrapUnary(func(context.Context, connect.AnyRequest) (connect.AnyResponse, error) {
-					return connect.NewResponse(dynamicpb.NewMessage(method.Output())), c.result
-				})
-				request := connect.NewRequest(dynamicpb.NewMessage(method.Input()))
+				info := new(connect.CallInfo)
 				if c.who.Root {
-					request.Header().Set(headerForwarded, "1")
+					info.RequestHeader().Set(headerForwarded, "1")
 				}
-				_, _ = call(WithCaller(t.Context(), c.who), request) // The error is that of the case.
+				server, procedure := serveMethod(method, trail, c.result)
+				_ = server.Call(WithCaller(t.Context(), c.who), procedure, info, emptyStream{}) // The error is that of the case.
 				refused := c.refusal != nil || errors.Is(c.result, atoll.ErrDenied)
 				right := func(got Call) bool {
 					return got.What == inWords(name) && (got.Err != nil) == refused && got.Failed == (c.result != nil && !refused)

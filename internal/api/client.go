@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,12 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/failover"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -57,8 +54,7 @@ type Client struct {
 
 	release *serverRelease
 
-	opts    []connect.ClientOption
-	invoked *sync.Map // by procedure, the *connect.Client of Invoke
+	calls *connect.Client // calls speaks JSON.
 }
 
 // RuntimeDir returns the directory for the sockets of this user's programs:
@@ -110,26 +106,26 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential, tlsConf *tls.Config) *Client {
 	base := servers[0].URL
 	hc, c := &http.Client{Transport: tr}, &Client{}
-	opts := []connect.ClientOption{connect.WithProtoJSON(), connect.WithInterceptors(clientInterceptor{cred, c})}
+	calls := c.newCalls(connecthttp.NewTransport(hc, base, connecthttp.WithProtoJSON(), connecthttp.WithReadMaxBytes(0))) // A listing has no largest size.
 	*c = Client{
-		Cluster:  atollv1connect.NewClusterServiceClient(hc, base, opts...),
-		Members:  atollv1connect.NewMemberServiceClient(hc, base, opts...),
-		Hosts:    atollv1connect.NewHostServiceClient(hc, base, opts...),
-		Volumes:  atollv1connect.NewVolumeServiceClient(hc, base, opts...),
-		Versions: atollv1connect.NewVersionServiceClient(hc, base, opts...),
-		Names:    atollv1connect.NewNamespaceServiceClient(hc, base, opts...),
-		Trash:    atollv1connect.NewTrashServiceClient(hc, base, opts...),
-		Mirrors:  newMirrorClient(hc, base, clientInterceptor{cred, c}),
-		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
-		SignOn:   atollv1connect.NewSignOnServiceClient(hc, base, opts...),
-		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
-		Remotes:  atollv1connect.NewRemoteServiceClient(hc, base, opts...),
-		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
-		Keys:     atollv1connect.NewEncryptionServiceClient(hc, base, opts...),
-		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
-		S3:       atollv1connect.NewS3ServiceClient(hc, base, opts...),
-		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
-		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
+		Cluster:  atollv1connect.NewClusterServiceClient(calls),
+		Members:  atollv1connect.NewMemberServiceClient(calls),
+		Hosts:    atollv1connect.NewHostServiceClient(calls),
+		Volumes:  atollv1connect.NewVolumeServiceClient(calls),
+		Versions: atollv1connect.NewVersionServiceClient(calls),
+		Names:    atollv1connect.NewNamespaceServiceClient(calls),
+		Trash:    atollv1connect.NewTrashServiceClient(calls),
+		Mirrors:  atollv1connect.NewMirrorServiceClient(c.newCalls(mirrorTransport(hc, base))),
+		Users:    atollv1connect.NewUserServiceClient(calls),
+		SignOn:   atollv1connect.NewSignOnServiceClient(calls),
+		Tasks:    atollv1connect.NewTaskServiceClient(calls),
+		Remotes:  atollv1connect.NewRemoteServiceClient(calls),
+		Mounts:   atollv1connect.NewMountServiceClient(calls),
+		Keys:     atollv1connect.NewEncryptionServiceClient(calls),
+		Insight:  atollv1connect.NewInsightServiceClient(calls),
+		S3:       atollv1connect.NewS3ServiceClient(calls),
+		Demo:     atollv1connect.NewDemoServiceClient(calls),
+		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, calls: calls,
 		release: new(serverRelease),
 		direct:  !slices.ContainsFunc(servers, func(a failover.Address) bool { return a.Socket == "" }),
 	}
@@ -138,17 +134,11 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 
 // Invoke makes a unary call by the name of its procedure, whose response is an R.
 func Invoke[R, Q any](ctx context.Context, c *Client, procedure string, request *Q) (*R, error) {
-	cached, _ := c.invoked.Load(procedure)
-	client, ok := cached.(*connect.Client[Q, R])
-	if !ok {
-		client = connect.NewClient[Q, R](c.http, strings.TrimRight(c.base, "/")+procedure, c.opts...)
-		c.invoked.Store(procedure, client)
-	}
-	resp, err := client.CallUnary(ctx, connect.NewRequest(request))
-	if err != nil {
+	response := new(R)
+	if err := c.calls.CallUnary(ctx, connect.Spec{StreamType: connect.StreamTypeUnary, Procedure: procedure}, request, response); err != nil {
 		return nil, err
 	}
-	return resp.Msg, nil
+	return response, nil
 }
 
 // Get fetches a plain path of the server, such as /metrics, and returns the
@@ -213,96 +203,3 @@ func Forwarding(ctx context.Context) context.Context {
 // Forwarded reports whether the call that ctx belongs to came from another
 // server.
 func Forwarded(ctx context.Context) bool { return ctx.Value(forwardedKey{}) != nil }
-
-// clientInterceptor adds the credential, gives errors their kinds back, and leaves out
-// of answers the addresses of data that cannot be reached from here.
-type clientInterceptor struct {
-	cred Credential
-	c    *Client
-}
-
-func (i clientInterceptor) header(ctx context.Context, h http.Header) {
-	i.cred.set(h)
-	i.c.askForProgress(ctx, h)
-	if Forwarded(ctx) {
-		markForwarded(ctx, h)
-	}
-}
-
-func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
-	return confirming(func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		if err := i.c.checkTarget(req.Spec().Procedure); err != nil {
-			return nil, err
-		}
-		if i.c.release.tooOld.Load() { // It may have been upgraded since.
-			if err := i.c.checkRelease(ctx); err != nil {
-				return nil, err
-			}
-		}
-		i.header(ctx, req.Header())
-		defer progress.From(ctx).Await()()
-		resp, err := next(relayProgress(ctx), req)
-		if err != nil {
-			return nil, received(ctx, err)
-		}
-		if resp.Header().Get(headerProtocol) == "" {
-			if err := i.c.checkRelease(ctx); err != nil {
-				return nil, err
-			}
-		}
-		i.c.observe(resp)
-		return resp, nil
-	})
-}
-
-// received is an error of a call as its caller sees it.
-func received(ctx context.Context, err error) error {
-	if errors.Is(ctx.Err(), context.Canceled) {
-		return ctx.Err()
-	}
-	return fromConnect(err)
-}
-
-func (i clientInterceptor) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
-	return func(ctx context.Context, spec connect.Spec) connect.StreamingClientConn {
-		conn := next(relayProgress(ctx), spec)
-		i.header(ctx, conn.RequestHeader())
-		return &clientStream{conn, ctx}
-	}
-}
-
-func (i clientInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
-	return next
-}
-
-// clientStream is a stream of answers whose errors have their kinds.
-type clientStream struct {
-	connect.StreamingClientConn
-	ctx context.Context // of the call, for the reason of its end
-}
-
-// Send implements connect.StreamingClientConn.
-func (s *clientStream) Send(msg any) error {
-	defer progress.From(s.ctx).Await()()
-	err := s.StreamingClientConn.Send(msg)
-	if err == nil || errors.Is(err, io.EOF) {
-		return err
-	}
-	return received(s.ctx, err)
-}
-
-// Receive implements connect.StreamingClientConn.
-func (s *clientStream) Receive(msg any) error {
-	meter := progress.From(s.ctx)
-	defer meter.Await()()
-	err := s.StreamingClientConn.Receive(msg)
-	for diff, _ := msg.(*atollv1.DiffResponse); err == nil && diff.GetProgress() != ""; {
-		meter.Relay(progress.Parse(diff.Progress))
-		diff.Reset()
-		err = s.StreamingClientConn.Receive(msg)
-	}
-	if err == nil || errors.Is(err, io.EOF) {
-		return err
-	}
-	return received(s.ctx, err)
-}

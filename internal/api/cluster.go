@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/failover"
@@ -74,14 +72,14 @@ func (c *Client) checkTarget(procedure string) error {
 }
 
 // observe learns the gateways in a status, and leaves in any answer the data addresses that can be reached from here.
-func (c *Client) observe(resp connect.AnyResponse) {
+func (c *Client) observe(response any, h http.Header) {
 	if c.failover == nil {
-		localize(c.servers[0], resp.Any())
+		localize(c.servers[0], response)
 		return
 	}
-	origin := failover.Origin(resp.Header())
-	localize(origin, resp.Any())
-	if status, ok := resp.Any().(*atollv1.GetStatusResponse); ok {
+	origin := failover.Origin(h)
+	localize(origin, response)
+	if status, ok := response.(*atollv1.GetStatusResponse); ok {
 		var addrs []string
 		for _, p := range status.Processes {
 			if p.Answering || slices.Contains(p.Roles, "gateway") {

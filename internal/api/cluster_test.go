@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/failover"
@@ -50,14 +51,7 @@ func TestClusterClient(t *testing.T) {
 	if _, err := c.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{}); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("add a disk to any server: %v", err)
 	}
-	in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{From: "bad"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer in.Close()
-	for in.Receive() {
-	}
-	if !errors.Is(in.Err(), atoll.ErrConflict) {
-		t.Errorf("stream: %v", in.Err())
+	if _, err := apitest.Collect(Messages(c.Versions.Diff(t.Context(), &atollv1.DiffRequest{From: "bad"}))); !errors.Is(err, atoll.ErrConflict) {
+		t.Errorf("stream: %v", err)
 	}
 }

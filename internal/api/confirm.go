@@ -7,8 +7,6 @@ import (
 	"net/http"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
@@ -128,13 +126,6 @@ func withConfirmation[T any](ctx context.Context, header http.Header, send func(
 	}
 	header.Set(headerConfirm, "true")
 	return send()
-}
-
-// confirming is withConfirmation for every call.
-func confirming(call connect.UnaryFunc) connect.UnaryFunc {
-	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		return withConfirmation(ctx, req.Header(), func() (connect.AnyResponse, error) { return call(ctx, req) })
-	}
 }
 
 // RefuseUnconfirmed returns the loss of a plain HTTP request as an error, unless that is nil or confirmed.

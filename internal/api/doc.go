@@ -6,7 +6,7 @@
 // can enter and where who says nothing is root, and on TCP, where every call but
 // /healthz and /metrics needs root's token from the credential file or a user's name
 // and password (caller.go). What users may do is for Options.Rights to say;
-// the interceptor in server.go asks it before every call. Profiles are root's.
+// interceptor.go asks it before every call. Profiles are root's.
 //
 // The code in atollv1 is made by "make generate".
 package api

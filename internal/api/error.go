@@ -7,7 +7,8 @@ import (
 	"strings"
 	"syscall"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -128,9 +129,9 @@ func toConnect(err error) error {
 	if loss, ok := errors.AsType[*Loss](err); ok {
 		code, detail.Loss, detail.LossItems = connect.CodeFailedPrecondition, loss.Summary, loss.Items
 	}
-	ce := connect.NewError(code, errors.New(err.Error()))
-	if d, derr := connect.NewErrorDetail(detail); derr == nil {
-		ce.AddDetail(d)
+	ce := connect.NewError(code, err.Error())
+	if d, derr := connectproto.NewErrorDetail(detail); derr == nil {
+		ce = ce.WithDetail(d)
 	}
 	return ce
 }
@@ -144,7 +145,7 @@ func fromConnect(err error) error {
 	var base error
 	var hint string
 	for _, d := range ce.Details() {
-		if v, verr := d.Value(); verr == nil {
+		if v, verr := connectproto.UnmarshalErrorDetail(d); verr == nil {
 			if ed, ok := v.(*atollv1.ErrorDetail); ok {
 				if ed.Loss != "" {
 					return WithHint(&Loss{Summary: ed.Loss, Items: ed.LossItems}, ed.Hint)

@@ -4,12 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
-
-	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
@@ -50,20 +46,6 @@ func (l *Listings) Handler(next http.Handler) http.Handler {
 		answer := &reply{listings: l, writer: w, claim: l.memory.Claim()}
 		defer answer.claim.Release()
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), replyKey{}, answer)))
-	})
-}
-
-// answer runs a call, through List if its name says that it lists something.
-func answer(ctx context.Context, req connect.AnyRequest, next connect.UnaryFunc) (connect.AnyResponse, error) {
-	if !strings.Contains(req.Spec().Procedure, "/List") {
-		return next(ctx, req)
-	}
-	return List(ctx, req.Spec().Procedure, func() (connect.AnyResponse, int, error) {
-		resp, err := next(ctx, req)
-		if err != nil {
-			return nil, 0, err
-		}
-		return resp, proto.Size(resp.Any().(proto.Message)), nil
 	})
 }
 

@@ -219,8 +219,8 @@ func (w *reportingWriter) Flush() {
 func (w *reportingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // ReportInDiff puts reports between the messages of a diff, until stop is called.
-func ReportInDiff(ctx context.Context, h http.Header, out func(*atollv1.DiffResponse) error) (send func(*atollv1.DiffResponse) error, stop func()) {
-	interval := reportInterval(h)
+func ReportInDiff(ctx context.Context, out func(*atollv1.DiffResponse) error) (send func(*atollv1.DiffResponse) error, stop func()) {
+	interval := reportInterval(requestHeader(ctx))
 	if interval == 0 {
 		return out, func() {}
 	}

@@ -15,9 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
@@ -57,15 +56,19 @@ func (b *slowBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) 
 	return &atollv1.Entry{Path: r.Path}, b.work(ctx)
 }
 
-func (b *slowBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
-	send, stop := ReportInDiff(ctx, out.Conn().RequestHeader(), out.Send)
+func (b *slowBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out atollv1connect.VersionServiceDiffServerStream) error {
+	send, stop := ReportInDiff(ctx, out.Send)
 	defer stop()
 	if b.primary != nil {
-		in, err := b.primary.Versions.Diff(Forwarding(ctx), r)
-		for err == nil && in.Receive() {
-			err = send(in.Msg())
+		for m, err := range Messages(b.primary.Versions.Diff(Forwarding(ctx), r)) {
+			if err == nil {
+				err = send(m)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		return errors.Join(err, in.Err(), in.Close())
+		return nil
 	}
 	return errors.Join(send(&atollv1.DiffResponse{SizeBytes: 1}), b.work(ctx), send(&atollv1.DiffResponse{SizeBytes: 1}))
 }
@@ -135,15 +138,14 @@ var slowCalls = map[string]func(context.Context, *Client) (int, error){
 		return len(e.GetPath()), err
 	},
 	"stream": func(ctx context.Context, c *Client) (n int, _ error) {
-		in, err := c.Versions.Diff(ctx, &atollv1.DiffRequest{})
-		if err != nil {
-			return 0, err
-		}
-		defer in.Close()
-		for ; in.Receive(); n++ {
+		for _, err := range Messages(c.Versions.Diff(ctx, &atollv1.DiffRequest{})) {
+			if err != nil {
+				return n, err
+			}
 			time.Sleep(2 * time.Minute) // A slow reader is no stall.
+			n++
 		}
-		return n, in.Err()
+		return n, nil
 	},
 	"lines": func(ctx context.Context, c *Client) (n int, _ error) {
 		for _, err := range files.At(c.Do, "fs").Diff(ctx, "", "last") {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -10,11 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
-	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Options configure the handlers.
@@ -155,32 +155,52 @@ func serveProfiles(mux *http.ServeMux) {
 	}
 }
 
+// maxRequest bounds the message of a call.
+const maxRequest = 1 << 20
+
 // serveCalls registers the services.
 func serveCalls(mux *http.ServeMux, o Options) {
-	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Rights, o.Auditor, o.Monitor}), connect.WithReadMaxBytes(1 << 20)}
-	opts = append(opts, refuseUnknownFields())
-	s := o.Services
-	mux.Handle(atollv1connect.NewClusterServiceHandler(s.Cluster, opts...))
-	mux.Handle(atollv1connect.NewMemberServiceHandler(s.Members, opts...))
-	mux.Handle(atollv1connect.NewHostServiceHandler(s.Hosts, opts...))
-	mux.Handle(atollv1connect.NewVolumeServiceHandler(s.Volumes, opts...))
-	mux.Handle(atollv1connect.NewVersionServiceHandler(s.Versions, opts...))
-	mux.Handle(atollv1connect.NewNamespaceServiceHandler(s.Names, opts...))
-	mux.Handle(atollv1connect.NewTrashServiceHandler(s.Trash, opts...))
-	serveMirrors(mux, s.Mirrors, opts)
-	mux.Handle(atollv1connect.NewUserServiceHandler(s.Users, opts...))
-	mux.Handle(atollv1connect.NewTaskServiceHandler(s.Tasks, opts...))
-	mux.Handle(atollv1connect.NewRemoteServiceHandler(s.Remotes, opts...))
-	mux.Handle(atollv1connect.NewMountServiceHandler(s.Mounts, opts...))
-	mux.Handle(atollv1connect.NewInsightServiceHandler(s.Insight, opts...))
-	mux.Handle(atollv1connect.NewEncryptionServiceHandler(s.Keys, opts...))
-	mux.Handle(atollv1connect.NewS3ServiceHandler(s.S3, opts...))
+	server, s := connect.NewServer(serverInterceptor{o.Rights, o.Auditor, o.Monitor}.wrap), o.Services
+	atollv1connect.RegisterClusterServiceHandler(server, s.Cluster)
+	atollv1connect.RegisterMemberServiceHandler(server, s.Members)
+	atollv1connect.RegisterHostServiceHandler(server, s.Hosts)
+	atollv1connect.RegisterVolumeServiceHandler(server, s.Volumes)
+	atollv1connect.RegisterVersionServiceHandler(server, s.Versions)
+	atollv1connect.RegisterNamespaceServiceHandler(server, s.Names)
+	atollv1connect.RegisterTrashServiceHandler(server, s.Trash)
+	atollv1connect.RegisterMirrorServiceHandler(server, s.Mirrors)
+	atollv1connect.RegisterUserServiceHandler(server, s.Users)
+	atollv1connect.RegisterTaskServiceHandler(server, s.Tasks)
+	atollv1connect.RegisterRemoteServiceHandler(server, s.Remotes)
+	atollv1connect.RegisterMountServiceHandler(server, s.Mounts)
+	atollv1connect.RegisterInsightServiceHandler(server, s.Insight)
+	atollv1connect.RegisterEncryptionServiceHandler(server, s.Keys)
+	atollv1connect.RegisterS3ServiceHandler(server, s.S3)
 	if o.SignOn != nil {
-		mux.Handle(atollv1connect.NewSignOnServiceHandler(o.SignOn, opts...))
+		atollv1connect.RegisterSignOnServiceHandler(server, o.SignOn)
 	}
 	if o.Faults {
-		mux.Handle(atollv1connect.NewDemoServiceHandler(s.Demo, opts...))
+		atollv1connect.RegisterDemoServiceHandler(server, s.Demo)
 	}
+	// Calls refuse a JSON field that they do not know: a misspelled "dryRun" must not delete. Client speaks JSON too,
+	// except to MirrorService, so a newer server or client must leave out a new field unless it needs its effect.
+	strictJSON := connectproto.NewJSONCodec()
+	strictJSON.UnmarshalOptions.DiscardUnknown = false
+	connecthttp.Mount(callMux{mux}, server, connecthttp.WithCodecs(connectproto.NewBinaryCodec(), strictJSON), connecthttp.WithReadMaxBytes(maxRequest))
+}
+
+// callMux adapts the routes that Connect registers.
+type callMux struct{ mux *http.ServeMux }
+
+// Handle implements connecthttp.ServeMux.
+func (m callMux) Handle(pattern string, h http.Handler) {
+	switch {
+	case strings.HasSuffix(pattern, "/"): // An unknown method is 404, like an unknown service. Connect would answer 501.
+		h = http.NotFoundHandler()
+	case pattern == atollv1connect.MirrorServiceGetMirrorPagesProcedure:
+		h = withResponseController(h)
+	}
+	m.mux.Handle(pattern, h)
 }
 
 // admitPages lets those pages of other origins through that a mount is for.
@@ -273,107 +293,4 @@ func limitOf(procedure string) time.Duration {
 		return Unbounded
 	}
 	return otherCall
-}
-
-// serverInterceptor turns our errors into Connect's, bounds every call, asks
-// whether its caller may make it, and notes which were passed on by another
-// server.
-type serverInterceptor struct {
-	rights  Rights
-	calls   Auditor
-	monitor Monitor
-}
-
-// endAudit records a call once: at the server where it came in. Only a member's certificate shows that it came
-// in elsewhere, since any client can send the header of a forwarded call.
-func endAudit(ctx context.Context, audit Audit, response any, err error) {
-	if CallerOf(ctx).Member == "" {
-		audit.Ended(ctx, response, err)
-	}
-}
-
-func (i serverInterceptor) begin(ctx context.Context, s connect.Spec, h http.Header) (context.Context, context.CancelFunc) {
-	if h.Get(headerForwarded) != "" {
-		ctx = Forwarding(ctx)
-	}
-	ctx = context.WithValue(ctx, confirmationKey{}, confirmation{always: h.Get(headerConfirm) == "true"})
-	limit := limitOf(s.Procedure)
-	if asked := clientTimeout(h); asked > 0 && s.StreamType == connect.StreamTypeUnary { // A stream also waits for its reader.
-		limit = min(limit, asked)
-	}
-	return progress.WithTimeout(ctx, limit)
-}
-
-func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
-	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		ctx, cancel := i.begin(ctx, req.Spec(), req.Header())
-		defer cancel()
-		ctx, audit := BeginAudit(ctx, i.calls, req.Any())
-		who := CallerOf(ctx)
-		if who.Grant.ended() {
-			return nil, toConnect(fmt.Errorf("the login of user %q has ended: %w", who.Name, atoll.ErrDenied))
-		}
-		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
-			audit.Refused(ctx, err)
-			return nil, i.failure(err)
-		}
-		if err := requireConfirmation(ctx, i.rights, req.Any()); err != nil {
-			return nil, i.failure(err)
-		}
-		var resp connect.AnyResponse
-		err := callWithVisibleCursor(req.Any(), func() (_ any, err error) {
-			resp, err = answer(ctx, req, next)
-			if err != nil {
-				return nil, err
-			}
-			return resp.Any(), i.rights.Conceal(ctx, who, resp.Any())
-		})
-		if err != nil {
-			endAudit(ctx, audit, nil, err)
-			return nil, i.failure(err)
-		}
-		endAudit(ctx, audit, resp.Any(), nil)
-		return resp, nil
-	}
-}
-
-func (i serverInterceptor) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
-	return next
-}
-
-func (i serverInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
-	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
-		ctx, cancel := i.begin(ctx, conn.Spec(), conn.RequestHeader())
-		defer cancel()
-		stream := &authorizedConn{StreamingHandlerConn: conn, ctx: ctx, rights: i.rights, calls: i.calls, who: CallerOf(ctx)}
-		err := next(ctx, stream)
-		if stream.audit != nil {
-			endAudit(ctx, *stream.audit, nil, err)
-		}
-		return i.failure(err)
-	}
-}
-
-// authorizedConn is a stream whose requests are authorized as they come.
-type authorizedConn struct {
-	connect.StreamingHandlerConn
-	ctx    context.Context // of the call
-	rights Rights
-	calls  Auditor
-	who    Caller
-	audit  *Audit // It is set once a request has been allowed.
-}
-
-// Receive implements connect.StreamingHandlerConn.
-func (c *authorizedConn) Receive(msg any) error {
-	if err := c.StreamingHandlerConn.Receive(msg); err != nil {
-		return err
-	}
-	_, audit := BeginAudit(c.ctx, c.calls, msg)
-	if err := c.rights.Authorize(c.ctx, c.who, msg); err != nil {
-		audit.Refused(c.ctx, err)
-		return toConnect(err)
-	}
-	c.audit = &audit
-	return nil
 }

@@ -11,10 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
@@ -62,7 +61,7 @@ func (f *fakeBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) 
 	return &atollv1.Entry{Path: r.Path}, nil
 }
 
-func (f *fakeBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
+func (f *fakeBackend) Diff(ctx context.Context, r *atollv1.DiffRequest, out atollv1connect.VersionServiceDiffServerStream) error {
 	for i := range 3 {
 		if err := out.Send(&atollv1.DiffResponse{Extents: []*atollv1.Extent{{Offset: int64(i)}}}); err != nil {
 			return err
@@ -92,22 +91,14 @@ func serve(t *testing.T, f fakeParts, o Options) (tcp, unix *httptest.Server, c 
 func TestStream(t *testing.T) {
 	_, _, c := serve(t, &fakeBackend{}, Options{Token: "secret"})
 	for from, want := range map[string]error{"": nil, "bad": atoll.ErrConflict} {
-		in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: "x", From: from})
-		if err != nil {
-			t.Fatal(err)
-		}
-		n := int64(0)
-		for in.Receive() {
-			if in.Msg().Extents[0].Offset != n {
-				t.Errorf("answer %d is %v", n, in.Msg())
+		all, err := apitest.Collect(Messages(c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: "x", From: from})))
+		for n, m := range all {
+			if m.Extents[0].Offset != int64(n) {
+				t.Errorf("answer %d is %v", n, m)
 			}
-			n++
 		}
-		if err := in.Err(); n != 3 || !errors.Is(err, want) || want != nil && Hint(err) != "do something else" {
-			t.Errorf("from %q: %d answers, %v (%s)", from, n, err, Hint(err))
-		}
-		if err := in.Close(); err != nil {
-			t.Error(err)
+		if len(all) != 3 || !errors.Is(err, want) || want != nil && Hint(err) != "do something else" {
+			t.Errorf("from %q: %d answers, %v (%s)", from, len(all), err, Hint(err))
 		}
 	}
 	stranger, err := NewClient(c.base, Credential{Token: "wrong"}, nil)
@@ -115,11 +106,7 @@ func TestStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	in, err := stranger.Versions.Diff(t.Context(), &atollv1.DiffRequest{})
-	if err == nil {
-		in.Receive()
-		err = errors.Join(in.Err(), in.Close())
-	}
+	_, err = apitest.Collect(Messages(stranger.Versions.Diff(t.Context(), &atollv1.DiffRequest{})))
 	if !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("a stranger's stream: %v", err)
 	}
@@ -264,11 +251,7 @@ func TestCallers(t *testing.T) {
 		if !errors.Is(err, w.want) || err == nil && (e.Owner == "seen") != (w.path == "his") {
 			t.Errorf("%+v gets %s: %v %v", w.c.cred, w.path, e, err)
 		}
-		in, err := w.c.Versions.Diff(t.Context(), &atollv1.DiffRequest{})
-		if err == nil {
-			in.Receive()
-			err = errors.Join(in.Err(), in.Close())
-		}
+		_, err = apitest.Collect(Messages(w.c.Versions.Diff(t.Context(), &atollv1.DiffRequest{})))
 		if errors.Is(err, atoll.ErrDenied) == (w.profiles == 200) {
 			t.Errorf("%+v reads a stream: %v", w.c.cred, err)
 		}

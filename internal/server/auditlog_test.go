@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/dbtransfer"
@@ -132,11 +133,7 @@ func TestEventsSayHowRightsChange(t *testing.T) {
 		want("change owner to alice", "dir")
 		ok(root.ConsoleCode(ctx))
 		want("create a login code for the console", "")
-		backup, err := clienttest.API(t, primary).Members.BackupCluster(ctx, &atollv1.BackupClusterRequest{})
-		clienttest.NoError(t, err)
-		for backup.Receive() { // Only the event matters.
-		}
-		clienttest.NoError(t, backup.Close())
+		ok(apitest.Collect(api.Messages(clienttest.API(t, primary).Members.BackupCluster(ctx, &atollv1.BackupClusterRequest{}))))
 		want("backup cluster", "")
 
 		for text, request := range map[string]any{

@@ -254,12 +254,11 @@ func TestViewer(t *testing.T) {
 		x.grant("disk", "none")
 		vera := loginAt(t, x.s, "vera", "v")
 		eventually(t, "the viewer sees who changed the grant", func() bool {
-			stream, err := vera.Members.ListEvents(ctx, &atollv1.ListEventsRequest{Object: "disk"})
-			noError(t, err)
-			defer stream.Close()
 			var text string
-			for stream.Receive() {
-				text += stream.Msg().Actor + ": " + stream.Msg().Text + "\n"
+			for e, err := range api.Messages(vera.Members.ListEvents(ctx, &atollv1.ListEventsRequest{Object: "disk"})) {
+				if err == nil {
+					text += e.Actor + ": " + e.Text + "\n"
+				}
 			}
 			return strings.Contains(text, "alice: grant write access to user bob") && strings.Contains(text, "alice: withdraw the grant of user bob")
 		})

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -208,16 +210,13 @@ func testDatabaseDiff(t *testing.T) {
 		{"empty", "disk1", "", 0, atoll.ErrInvalid},
 	} {
 		told := 0
-		in, err := client(t, s).Versions.Diff(ctx, &atollv1.DiffRequest{Name: c.to, From: c.from, Keys: true})
-		for err == nil && in.Receive() {
-			for _, k := range in.Msg().Keys {
+		all, err := apitest.Collect(api.Messages(client(t, s).Versions.Diff(ctx, &atollv1.DiffRequest{Name: c.to, From: c.from, Keys: true})))
+		for _, m := range all {
+			for _, k := range m.Keys {
 				if told++; k.Was+" "+k.Is != c.change {
 					t.Fatalf("%+v: told %v", c, k)
 				}
 			}
-		}
-		if err == nil {
-			err = errors.Join(in.Err(), in.Close())
 		}
 		if told != c.n || !errors.Is(err, c.err) {
 			t.Errorf("%+v: %d keys, %v", c, told, err)

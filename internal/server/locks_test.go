@@ -60,11 +60,8 @@ func wantLocked(t *testing.T, err error) {
 func wantEvent(t *testing.T, s *Server, text string) {
 	t.Helper()
 	eventually(t, "the event "+text, func() bool {
-		events, err := client(t, s).Members.ListEvents(t.Context(), &atollv1.ListEventsRequest{})
-		noError(t, err)
-		defer events.Close()
-		for events.Receive() {
-			if strings.Contains(events.Msg().Text, text) {
+		for e, err := range api.Messages(client(t, s).Members.ListEvents(t.Context(), &atollv1.ListEventsRequest{})) {
+			if err == nil && strings.Contains(e.Text, text) {
 				return true
 			}
 		}
@@ -260,7 +257,7 @@ func testLocksNeedTheServersMachine(t *testing.T) {
 	id := createLocked(t, s, "v", time.Hour)
 	saved, err := remote.Members.BackupCluster(ctx, &atollv1.BackupClusterRequest{})
 	must(nil, err)
-	if saved.Receive() {
+	if _, err := saved.Receive(); err == nil {
 		t.Error("a remote administrator gets the CA's key")
 	}
 	must(nil, saved.Close())

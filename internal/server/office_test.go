@@ -197,14 +197,14 @@ func TestEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer in.Close()
-	if !in.Receive() || in.Msg().Id != "" {
-		t.Fatalf("begins with %v, %v", in.Msg(), in.Err())
+	if e, err := in.Receive(); err != nil || e.Id != "" {
+		t.Fatalf("begins with %v, %v", e, err)
 	}
 	if _, err := c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk1", SizeBytes: 64 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	if !in.Receive() || in.Msg().Text != "create volume" || in.Msg().Actor != "root" || in.Msg().Level != "info" {
-		t.Fatalf("got %v, %v", in.Msg(), in.Err())
+	if e, err := in.Receive(); err != nil || e.Text != "create volume" || e.Actor != "root" || e.Level != "info" {
+		t.Fatalf("got %v, %v", e, err)
 	}
 	if _, err := c.Members.AddController(ctx, &atollv1.AddControllerRequest{Server: "nobody"}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("add nobody: %v", err)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -286,11 +287,7 @@ func testLogin(t *testing.T) {
 		if api.Hint(err) == "" {
 			t.Error("no hint")
 		}
-		in, err := c.Versions.Diff(ctx, &atollv1.DiffRequest{Name: "disk"})
-		if err == nil {
-			in.Receive()
-			err = errors.Join(in.Err(), in.Close())
-		}
+		_, err = apitest.Collect(api.Messages(c.Versions.Diff(ctx, &atollv1.DiffRequest{Name: "disk"})))
 		want(t, err, atoll.ErrDenied)
 	}
 	v, err := bob.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "his/disk", SizeBytes: 1 << 20})

@@ -5,10 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
-
-	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -166,7 +163,7 @@ func (g *Manager) changeProgress(ctx context.Context, m catalog.Mirror, index in
 // pageStream is the pages of one medium as they come from the other cluster.
 type pageStream struct {
 	peer   *peer
-	stream *connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse]
+	stream api.Stream[atollv1.GetMirrorPagesResponse]
 	cancel context.CancelFunc
 	layout ingest.Layout
 }
@@ -174,11 +171,14 @@ type pageStream struct {
 // openPages starts a stream and reads its layout.
 func (p *peer) openPages(ctx context.Context, q *atollv1.GetMirrorPagesRequest) (*pageStream, error) {
 	in := &pageStream{peer: p}
-	err := p.try(ctx, func(c *api.Client) (err error) {
+	err := p.try(ctx, func(c *api.Client) error {
 		var streaming context.Context
 		streaming, in.cancel = context.WithCancel(ctx)
 		stalled := time.AfterFunc(callLimit, in.cancel)
-		in.stream, err = c.MirrorPages(streaming, q)
+		stream, err := c.Mirrors.GetMirrorPages(streaming, q)
+		if err == nil {
+			in.stream = stream
+		}
 		if !stalled.Stop() {
 			err = errStalled
 		}
@@ -201,22 +201,20 @@ var errStalled = fmt.Errorf("no pages have come for %v: %w", api.MirrorStall, at
 // next returns the next message. The stream has no end before the one with done.
 func (in *pageStream) next() (*atollv1.GetMirrorPagesResponse, error) {
 	stalled := time.AfterFunc(api.MirrorStall, in.cancel)
-	ok := in.stream.Receive()
+	m, err := in.stream.Receive()
 	switch {
 	case !stalled.Stop():
 		return nil, errStalled
-	case ok:
-		return in.stream.Msg(), nil
-	}
-	err := cmp.Or(in.stream.Err(), io.ErrUnexpectedEOF)
-	if api.KindName(err) == "INTERNAL" { // The error of a connection that breaks within a message has no kind.
+	case err == nil:
+		return m, nil
+	case api.KindName(err) == "INTERNAL": // The end of the stream has no kind, even within a message.
 		err = fmt.Errorf("the pages end early: %v: %w", err, atoll.ErrUnreachable)
 	}
 	return nil, err
 }
 
 func (in *pageStream) close() {
-	in.cancel() // Without this, closing would read the rest.
+	in.cancel()
 	if in.stream != nil {
 		_ = in.stream.Close() // Nothing more is expected from the stream.
 	}

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
@@ -213,7 +213,7 @@ func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, sn
 }
 
 // GetMirrorPages implements MirrorService.
-func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesRequest, out *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
+func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesRequest, out atollv1connect.MirrorServiceGetMirrorPagesServerStream) error {
 	send := api.PageSender(ctx, out)
 	m, err := g.find(ctx, r.Name, r.Id)
 	if err != nil {

@@ -123,15 +123,13 @@ func (a *App) backupCluster(cmd *cobra.Command, path string) error {
 	}
 	var all bytes.Buffer
 	err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		in, err := c.Members.BackupCluster(ctx, &atollv1.BackupClusterRequest{})
-		if err != nil {
-			return err
+		for piece, err := range api.Messages(c.Members.BackupCluster(ctx, &atollv1.BackupClusterRequest{})) {
+			if err != nil {
+				return err
+			}
+			all.Write(piece.Data)
 		}
-		defer in.Close()
-		for in.Receive() {
-			all.Write(in.Msg().Data)
-		}
-		return in.Err()
+		return nil
 	})
 	if err != nil {
 		return err

@@ -10,14 +10,12 @@ import (
 )
 
 func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.DiffRequest) error {
-	stream, err := c.Versions.Diff(ctx, req)
-	if err != nil {
-		return err
-	}
-	defer stream.Close()
 	list := a.JSONList()
-	for stream.Receive() {
-		for _, k := range stream.Msg().Keys {
+	for m, err := range api.Messages(c.Versions.Diff(ctx, req)) {
+		if err != nil {
+			return err
+		}
+		for _, k := range m.Keys {
 			switch a.Output {
 			case "json", "jsonl":
 				err = list.Add(k)
@@ -28,9 +26,6 @@ func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.D
 				return err
 			}
 		}
-	}
-	if err := stream.Err(); err != nil {
-		return err
 	}
 	return list.End()
 }

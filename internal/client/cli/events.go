@@ -60,15 +60,13 @@ call and flush.`,
 }
 
 func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRequest) error {
-	in, err := c.Members.ListEvents(ctx, r)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
 	var all []*atollv1.Event
-	for in.Receive() {
-		e := in.Msg()
+	for e, err := range api.Messages(c.Members.ListEvents(ctx, r)) {
 		switch {
+		case err != nil && r.Follow && ctx.Err() != nil:
+			return nil // the user ended it
+		case err != nil:
+			return err
 		case e.Id == "": // the stream has begun
 			continue
 		case a.Output == "json" && !r.Follow:
@@ -82,12 +80,6 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 		if err != nil {
 			return err
 		}
-	}
-	if r.Follow && ctx.Err() != nil {
-		return nil // the user ended it
-	}
-	if err := in.Err(); err != nil {
-		return err
 	}
 	if a.Output == "json" && !r.Follow {
 		return a.jsonList(all)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -403,26 +402,19 @@ func Diff(ctx context.Context, c *api.Client, req *atollv1.DiffRequest, fn func(
 }
 
 // diffSized is diff that also returns the size of the volume at its end.
-func diffSized(ctx context.Context, c *api.Client, req *atollv1.DiffRequest, fn func(*atollv1.Extent) bool) (size int64, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := c.Versions.Diff(ctx, req)
-	if err != nil {
-		return 0, err
-	}
-	for stream.Receive() {
-		size = max(size, stream.Msg().SizeBytes) // only the first tells
-		for _, e := range stream.Msg().Extents {
+func diffSized(ctx context.Context, c *api.Client, req *atollv1.DiffRequest, fn func(*atollv1.Extent) bool) (size int64, _ error) {
+	for m, err := range api.Messages(c.Versions.Diff(ctx, req)) {
+		if err != nil {
+			return size, err
+		}
+		size = max(size, m.SizeBytes) // only the first tells
+		for _, e := range m.Extents {
 			if !fn(e) {
-				return size, stream.Close()
+				return size, nil
 			}
 		}
 	}
-	err = stream.Err()
-	if errors.Is(err, io.EOF) {
-		err = nil
-	}
-	return size, errors.Join(err, stream.Close())
+	return size, nil
 }
 
 // openExport connects to an export that is beside those of the given addresses.

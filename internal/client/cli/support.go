@@ -164,26 +164,24 @@ func (a *App) collect(ctx context.Context, b *bundle) {
 
 func (a *App) collectEvents(ctx context.Context, c *api.Client, b *bundle) {
 	var text bytes.Buffer
-	in, err := c.Members.ListEvents(ctx, &atollv1.ListEventsRequest{Limit: 1000})
-	if err == nil {
-		defer in.Close()
-		for in.Receive() {
-			line, err := client.PlainJSON(in.Msg())
-			if err == nil {
-				text.Write(append(line, '\n'))
-			}
-			if e := in.Msg(); e.MediumKind != "" || e.Kind == "call" && !strings.HasPrefix(e.Object, "node ") {
-				b.secret("name", e.Object, e.Related)
-			}
-			clientHost, _, _ := net.SplitHostPort(in.Msg().Address)
-			b.secret("host", clientHost)
-			if version := in.Msg().Version; strings.Trim(version, "0123456789") != "" {
-				b.secret("name", version)
-			}
+	var failure error
+	for e, err := range api.Messages(c.Members.ListEvents(ctx, &atollv1.ListEventsRequest{Limit: 1000})) {
+		if failure = err; err != nil {
+			break
 		}
-		err = in.Err()
+		if line, err := client.PlainJSON(e); err == nil {
+			text.Write(append(line, '\n'))
+		}
+		if e.MediumKind != "" || e.Kind == "call" && !strings.HasPrefix(e.Object, "node ") {
+			b.secret("name", e.Object, e.Related)
+		}
+		clientHost, _, _ := net.SplitHostPort(e.Address)
+		b.secret("host", clientHost)
+		if strings.Trim(e.Version, "0123456789") != "" {
+			b.secret("name", e.Version)
+		}
 	}
-	b.add("events.jsonl", text.Bytes(), err)
+	b.add("events.jsonl", text.Bytes(), failure)
 }
 
 func (b *bundle) message(name string, m proto.Message, err error) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/client/csi/driver"
@@ -69,15 +70,14 @@ func (c *controller) sendRanges(ctx context.Context, base string, target snapsho
 	case offset < 0 || offset > target.size():
 		return status.Errorf(codes.OutOfRange, "the starting offset %d is outside the snapshot's %d bytes", offset, target.size())
 	}
-	diff, err := c.api.Versions.Diff(ctx, &atollv1.DiffRequest{Name: target.spec(), From: base, Offset: offset / atoll.BlockSize * atoll.BlockSize})
-	if err != nil {
-		return err
-	}
-	defer diff.Close()
+	request := &atollv1.DiffRequest{Name: target.spec(), From: base, Offset: offset / atoll.BlockSize * atoll.BlockSize}
 	sent := false
-	for diff.Receive() {
+	for diff, err := range api.Messages(c.api.Versions.Diff(ctx, request)) {
+		if err != nil {
+			return err
+		}
 		var ranges []*spec.BlockMetadata
-		for _, extent := range diff.Msg().Extents {
+		for _, extent := range diff.Extents {
 			if base != "" || !extent.Zero {
 				ranges = append(ranges, &spec.BlockMetadata{ByteOffset: extent.Offset, SizeBytes: extent.Length})
 			}
@@ -89,8 +89,8 @@ func (c *controller) sendRanges(ctx context.Context, base string, target snapsho
 			sent = true
 		}
 	}
-	if err := diff.Err(); err != nil || sent {
-		return err
+	if sent {
+		return nil
 	}
 	return send(nil)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -21,17 +22,7 @@ func (s *Membership) WriteBackup(ctx context.Context, w io.Writer) error {
 	if ca == nil {
 		_, err := viaController(ctx, s, &atollv1.BackupClusterRequest{}, func(c *api.Client) Method[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse] {
 			return func(ctx context.Context, r *atollv1.BackupClusterRequest) (*atollv1.BackupClusterResponse, error) {
-				in, err := c.Members.BackupCluster(ctx, r)
-				if err != nil {
-					return nil, err
-				}
-				defer in.Close()
-				for in.Receive() {
-					if _, err := w.Write(in.Msg().Data); err != nil {
-						return nil, err
-					}
-				}
-				return in.Msg(), in.Err()
+				return nil, copyBackup(w, api.Messages(c.Members.BackupCluster(ctx, r)))
 			}
 		})
 		return err
@@ -47,6 +38,25 @@ func (s *Membership) WriteBackup(ctx context.Context, w io.Writer) error {
 	k.CA, k.CAKey = string(ca.CertPEM()), string(key)
 	s.note(ctx, catalog.Event{Kind: "security", Text: "metadata backed up, including the CA's key"})
 	return k.Encode(w)
+}
+
+// copyBackup writes a controller's backup to w. Once it has begun, its error is not Unreached, since another
+// controller would append a second backup to the part of the first.
+func copyBackup(w io.Writer, pieces iter.Seq2[*atollv1.BackupClusterResponse, error]) error {
+	begun := false
+	for piece, err := range pieces {
+		if err == nil {
+			begun = true
+			_, err = w.Write(piece.Data)
+		}
+		if begun && Unreached(err) {
+			return fmt.Errorf("the controller's backup ends early: %v: %w", err, atoll.ErrUnavailable)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // RestoredDataDir creates the data directory of a new controller of the backup's cluster.

@@ -136,13 +136,10 @@ func (c *cluster) doctor() (text string) {
 // events returns all events, one in each line.
 func (c *cluster) events() (text string) {
 	c.t.Helper()
-	in, err := c.root.Members.ListEvents(c.t.Context(), &atollv1.ListEventsRequest{})
-	clienttest.NoError(c.t, err)
-	defer in.Close()
-	for in.Receive() {
-		text += in.Msg().Object + ": " + in.Msg().Text + "\n"
+	for e, err := range api.Messages(c.root.Members.ListEvents(c.t.Context(), &atollv1.ListEventsRequest{})) {
+		clienttest.NoError(c.t, err)
+		text += e.Object + ": " + e.Text + "\n"
 	}
-	clienttest.NoError(c.t, in.Err())
 	return text
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/apitest"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/server"
@@ -46,12 +47,7 @@ func testForward(t *testing.T) {
 	if d := differences(t, c, "disk1", "one"); d != "1+1" {
 		t.Errorf("differences %s", d)
 	}
-	in, err := c.Versions.Diff(ctx, &atollv1.DiffRequest{Name: "disk1", From: "none"})
-	if err == nil {
-		for in.Receive() {
-		}
-		err = in.Err()
-	}
+	_, err = apitest.Collect(api.Messages(c.Versions.Diff(ctx, &atollv1.DiffRequest{Name: "disk1", From: "none"})))
 	want(t, err, atoll.ErrNotExist)
 	if !strings.Contains(api.Hint(err), "disk1") {
 		t.Errorf("the hint was lost: %v (%s)", err, api.Hint(err))

@@ -74,22 +74,18 @@ func CreateVersion(t *testing.T, c *api.Client, name string, media ...string) []
 // Diff returns the changed extents of a volume as "first+count" in blocks; "z" marks zeros.
 func Diff(t *testing.T, c *api.Client, name, from string) string {
 	t.Helper()
-	in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: name, From: from})
-	if err != nil {
-		t.Fatal(err)
-	}
 	var out []string
-	for in.Receive() {
-		for _, e := range in.Msg().Extents {
+	for m, err := range api.Messages(c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: name, From: from})) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, e := range m.Extents {
 			text := fmt.Sprintf("%d+%d", e.Offset>>12, e.Length>>12)
 			if e.Zero {
 				text += "z"
 			}
 			out = append(out, text)
 		}
-	}
-	if err := in.Err(); err != nil {
-		t.Fatal(err)
 	}
 	return strings.Join(out, " ")
 }

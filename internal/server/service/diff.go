@@ -7,10 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
@@ -20,8 +19,8 @@ import (
 	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
-func (svc *versionService) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
-	send, stop := api.ReportInDiff(ctx, out.Conn().RequestHeader(), out.Send)
+func (svc *versionService) Diff(ctx context.Context, r *atollv1.DiffRequest, out atollv1connect.VersionServiceDiffServerStream) error {
+	send, stop := api.ReportInDiff(ctx, out.Send)
 	defer stop()
 	name, to, err := naming.SplitSpec(r.Name)
 	if err != nil {
@@ -95,17 +94,15 @@ func (svc *versionService) diffKeys(ctx context.Context, name string, r *atollv1
 
 // relayDiff passes on the answers of the owner.
 func relayDiff(ctx context.Context, c *api.Client, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
-	in, err := c.Versions.Diff(api.Forwarding(ctx), r)
-	if err != nil {
-		return err
-	}
-	for in.Receive() {
-		if err := send(in.Msg()); err != nil {
-			return errors.Join(err, in.Close())
+	for m, err := range api.Messages(c.Versions.Diff(api.Forwarding(ctx), r)) {
+		if err == nil {
+			err = send(m)
+		}
+		if err != nil {
+			return err
 		}
 	}
-	err = in.Err()
-	return errors.Join(err, in.Close())
+	return nil
 }
 
 // Answers of a difference are sent when they have so many extents or keys, so many bytes of

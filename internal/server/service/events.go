@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -57,7 +57,7 @@ func isAbout(e catalog.Event, object string) bool {
 	return object == e.Object || object == name || "node "+object == e.Object || object == e.Related || isVersion
 }
 
-func (svc *memberService) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, out *connect.ServerStream[atollv1.Event]) error {
+func (svc *memberService) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, out atollv1connect.MemberServiceListEventsServerStream) error {
 	f, err := newEventFilter(r)
 	if err != nil {
 		return err

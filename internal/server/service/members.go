@@ -6,12 +6,12 @@ import (
 	"slices"
 	"sync"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/disks"
@@ -90,13 +90,13 @@ func operations(done []fs.Done) []*atollv1.OperationLoad {
 	return out
 }
 
-func (svc *memberService) BackupCluster(ctx context.Context, _ *atollv1.BackupClusterRequest, out *connect.ServerStream[atollv1.BackupClusterResponse]) error {
+func (svc *memberService) BackupCluster(ctx context.Context, _ *atollv1.BackupClusterRequest, out atollv1connect.MemberServiceBackupClusterServerStream) error {
 	return svc.WriteBackup(ctx, pieces{out})
 }
 
 // pieces sends what is written in messages of a bearable size.
 type pieces struct {
-	out *connect.ServerStream[atollv1.BackupClusterResponse]
+	out atollv1connect.MemberServiceBackupClusterServerStream
 }
 
 const pieceBytes = 256 << 10

@@ -20,20 +20,11 @@
 package atollv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	atollv1 "github.com/atollstore/atoll/internal/api/atollv1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ClusterServiceName is the fully-qualified name of the ClusterService service.
@@ -72,443 +63,493 @@ const (
 	S3ServiceName = "atoll.v1.S3Service"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ClusterServiceGetStatusProcedure is the fully-qualified name of the ClusterService's GetStatus
-	// RPC.
+	// ClusterServiceGetStatusProcedure is the procedure name of the ClusterService's GetStatus RPC.
 	ClusterServiceGetStatusProcedure = "/atoll.v1.ClusterService/GetStatus"
-	// ClusterServiceListNodesProcedure is the fully-qualified name of the ClusterService's ListNodes
-	// RPC.
+	// ClusterServiceListNodesProcedure is the procedure name of the ClusterService's ListNodes RPC.
 	ClusterServiceListNodesProcedure = "/atoll.v1.ClusterService/ListNodes"
-	// ClusterServiceSetNodeProcedure is the fully-qualified name of the ClusterService's SetNode RPC.
+	// ClusterServiceSetNodeProcedure is the procedure name of the ClusterService's SetNode RPC.
 	ClusterServiceSetNodeProcedure = "/atoll.v1.ClusterService/SetNode"
-	// ClusterServiceListLossesProcedure is the fully-qualified name of the ClusterService's ListLosses
-	// RPC.
+	// ClusterServiceListLossesProcedure is the procedure name of the ClusterService's ListLosses RPC.
 	ClusterServiceListLossesProcedure = "/atoll.v1.ClusterService/ListLosses"
-	// ClusterServiceAdoptSegmentsProcedure is the fully-qualified name of the ClusterService's
-	// AdoptSegments RPC.
+	// ClusterServiceAdoptSegmentsProcedure is the procedure name of the ClusterService's AdoptSegments
+	// RPC.
 	ClusterServiceAdoptSegmentsProcedure = "/atoll.v1.ClusterService/AdoptSegments"
-	// ClusterServiceDiscardSegmentsProcedure is the fully-qualified name of the ClusterService's
+	// ClusterServiceDiscardSegmentsProcedure is the procedure name of the ClusterService's
 	// DiscardSegments RPC.
 	ClusterServiceDiscardSegmentsProcedure = "/atoll.v1.ClusterService/DiscardSegments"
-	// ClusterServiceAddDiskProcedure is the fully-qualified name of the ClusterService's AddDisk RPC.
+	// ClusterServiceAddDiskProcedure is the procedure name of the ClusterService's AddDisk RPC.
 	ClusterServiceAddDiskProcedure = "/atoll.v1.ClusterService/AddDisk"
-	// ClusterServiceListReplacementWarningsProcedure is the fully-qualified name of the
-	// ClusterService's ListReplacementWarnings RPC.
+	// ClusterServiceListReplacementWarningsProcedure is the procedure name of the ClusterService's
+	// ListReplacementWarnings RPC.
 	ClusterServiceListReplacementWarningsProcedure = "/atoll.v1.ClusterService/ListReplacementWarnings"
-	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
-	// RPC.
+	// ClusterServiceGetConfigProcedure is the procedure name of the ClusterService's GetConfig RPC.
 	ClusterServiceGetConfigProcedure = "/atoll.v1.ClusterService/GetConfig"
-	// ClusterServiceSetConfigProcedure is the fully-qualified name of the ClusterService's SetConfig
-	// RPC.
+	// ClusterServiceSetConfigProcedure is the procedure name of the ClusterService's SetConfig RPC.
 	ClusterServiceSetConfigProcedure = "/atoll.v1.ClusterService/SetConfig"
-	// ClusterServiceDiagnoseProcedure is the fully-qualified name of the ClusterService's Diagnose RPC.
+	// ClusterServiceDiagnoseProcedure is the procedure name of the ClusterService's Diagnose RPC.
 	ClusterServiceDiagnoseProcedure = "/atoll.v1.ClusterService/Diagnose"
-	// ClusterServiceCreateTokenProcedure is the fully-qualified name of the ClusterService's
-	// CreateToken RPC.
+	// ClusterServiceCreateTokenProcedure is the procedure name of the ClusterService's CreateToken RPC.
 	ClusterServiceCreateTokenProcedure = "/atoll.v1.ClusterService/CreateToken"
-	// ClusterServiceJoinProcedure is the fully-qualified name of the ClusterService's Join RPC.
+	// ClusterServiceJoinProcedure is the procedure name of the ClusterService's Join RPC.
 	ClusterServiceJoinProcedure = "/atoll.v1.ClusterService/Join"
-	// ClusterServiceParseQuantityProcedure is the fully-qualified name of the ClusterService's
-	// ParseQuantity RPC.
+	// ClusterServiceParseQuantityProcedure is the procedure name of the ClusterService's ParseQuantity
+	// RPC.
 	ClusterServiceParseQuantityProcedure = "/atoll.v1.ClusterService/ParseQuantity"
-	// ClusterServiceFinalizeUpgradeProcedure is the fully-qualified name of the ClusterService's
+	// ClusterServiceFinalizeUpgradeProcedure is the procedure name of the ClusterService's
 	// FinalizeUpgrade RPC.
 	ClusterServiceFinalizeUpgradeProcedure = "/atoll.v1.ClusterService/FinalizeUpgrade"
-	// ClusterServiceResumeDeletionProcedure is the fully-qualified name of the ClusterService's
+	// ClusterServiceResumeDeletionProcedure is the procedure name of the ClusterService's
 	// ResumeDeletion RPC.
 	ClusterServiceResumeDeletionProcedure = "/atoll.v1.ClusterService/ResumeDeletion"
-	// HostServiceDrainHostProcedure is the fully-qualified name of the HostService's DrainHost RPC.
+	// HostServiceDrainHostProcedure is the procedure name of the HostService's DrainHost RPC.
 	HostServiceDrainHostProcedure = "/atoll.v1.HostService/DrainHost"
-	// HostServiceStartMaintenanceProcedure is the fully-qualified name of the HostService's
-	// StartMaintenance RPC.
-	HostServiceStartMaintenanceProcedure = "/atoll.v1.HostService/StartMaintenance"
-	// HostServiceEndMaintenanceProcedure is the fully-qualified name of the HostService's
-	// EndMaintenance RPC.
-	HostServiceEndMaintenanceProcedure = "/atoll.v1.HostService/EndMaintenance"
-	// HostServiceHandOverMediaProcedure is the fully-qualified name of the HostService's HandOverMedia
+	// HostServiceStartMaintenanceProcedure is the procedure name of the HostService's StartMaintenance
 	// RPC.
+	HostServiceStartMaintenanceProcedure = "/atoll.v1.HostService/StartMaintenance"
+	// HostServiceEndMaintenanceProcedure is the procedure name of the HostService's EndMaintenance RPC.
+	HostServiceEndMaintenanceProcedure = "/atoll.v1.HostService/EndMaintenance"
+	// HostServiceHandOverMediaProcedure is the procedure name of the HostService's HandOverMedia RPC.
 	HostServiceHandOverMediaProcedure = "/atoll.v1.HostService/HandOverMedia"
-	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceListControllersProcedure is the procedure name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
-	// MemberServiceAddControllerProcedure is the fully-qualified name of the MemberService's
-	// AddController RPC.
+	// MemberServiceAddControllerProcedure is the procedure name of the MemberService's AddController
+	// RPC.
 	MemberServiceAddControllerProcedure = "/atoll.v1.MemberService/AddController"
-	// MemberServiceRemoveControllerProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceRemoveControllerProcedure is the procedure name of the MemberService's
 	// RemoveController RPC.
 	MemberServiceRemoveControllerProcedure = "/atoll.v1.MemberService/RemoveController"
-	// MemberServiceTakeOfficeProcedure is the fully-qualified name of the MemberService's TakeOffice
-	// RPC.
+	// MemberServiceTakeOfficeProcedure is the procedure name of the MemberService's TakeOffice RPC.
 	MemberServiceTakeOfficeProcedure = "/atoll.v1.MemberService/TakeOffice"
-	// MemberServiceLeaveOfficeProcedure is the fully-qualified name of the MemberService's LeaveOffice
-	// RPC.
+	// MemberServiceLeaveOfficeProcedure is the procedure name of the MemberService's LeaveOffice RPC.
 	MemberServiceLeaveOfficeProcedure = "/atoll.v1.MemberService/LeaveOffice"
-	// MemberServiceRenewCertificateProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceRenewCertificateProcedure is the procedure name of the MemberService's
 	// RenewCertificate RPC.
 	MemberServiceRenewCertificateProcedure = "/atoll.v1.MemberService/RenewCertificate"
-	// MemberServiceListCertificatesProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceListCertificatesProcedure is the procedure name of the MemberService's
 	// ListCertificates RPC.
 	MemberServiceListCertificatesProcedure = "/atoll.v1.MemberService/ListCertificates"
-	// MemberServiceRevokeCertificateProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceRevokeCertificateProcedure is the procedure name of the MemberService's
 	// RevokeCertificate RPC.
 	MemberServiceRevokeCertificateProcedure = "/atoll.v1.MemberService/RevokeCertificate"
-	// MemberServiceReplaceAuthorityProcedure is the fully-qualified name of the MemberService's
+	// MemberServiceReplaceAuthorityProcedure is the procedure name of the MemberService's
 	// ReplaceAuthority RPC.
 	MemberServiceReplaceAuthorityProcedure = "/atoll.v1.MemberService/ReplaceAuthority"
-	// MemberServiceShareAuthorityProcedure is the fully-qualified name of the MemberService's
-	// ShareAuthority RPC.
+	// MemberServiceShareAuthorityProcedure is the procedure name of the MemberService's ShareAuthority
+	// RPC.
 	MemberServiceShareAuthorityProcedure = "/atoll.v1.MemberService/ShareAuthority"
-	// MemberServiceListTokensProcedure is the fully-qualified name of the MemberService's ListTokens
-	// RPC.
+	// MemberServiceListTokensProcedure is the procedure name of the MemberService's ListTokens RPC.
 	MemberServiceListTokensProcedure = "/atoll.v1.MemberService/ListTokens"
-	// MemberServiceRevokeTokenProcedure is the fully-qualified name of the MemberService's RevokeToken
-	// RPC.
+	// MemberServiceRevokeTokenProcedure is the procedure name of the MemberService's RevokeToken RPC.
 	MemberServiceRevokeTokenProcedure = "/atoll.v1.MemberService/RevokeToken"
-	// MemberServiceBackupClusterProcedure is the fully-qualified name of the MemberService's
-	// BackupCluster RPC.
+	// MemberServiceBackupClusterProcedure is the procedure name of the MemberService's BackupCluster
+	// RPC.
 	MemberServiceBackupClusterProcedure = "/atoll.v1.MemberService/BackupCluster"
-	// MemberServiceListEventsProcedure is the fully-qualified name of the MemberService's ListEvents
-	// RPC.
+	// MemberServiceListEventsProcedure is the procedure name of the MemberService's ListEvents RPC.
 	MemberServiceListEventsProcedure = "/atoll.v1.MemberService/ListEvents"
-	// MemberServiceGetLoadProcedure is the fully-qualified name of the MemberService's GetLoad RPC.
+	// MemberServiceGetLoadProcedure is the procedure name of the MemberService's GetLoad RPC.
 	MemberServiceGetLoadProcedure = "/atoll.v1.MemberService/GetLoad"
-	// VolumeServiceCreateVolumeProcedure is the fully-qualified name of the VolumeService's
-	// CreateVolume RPC.
+	// VolumeServiceCreateVolumeProcedure is the procedure name of the VolumeService's CreateVolume RPC.
 	VolumeServiceCreateVolumeProcedure = "/atoll.v1.VolumeService/CreateVolume"
-	// VolumeServiceListVolumesProcedure is the fully-qualified name of the VolumeService's ListVolumes
-	// RPC.
+	// VolumeServiceListVolumesProcedure is the procedure name of the VolumeService's ListVolumes RPC.
 	VolumeServiceListVolumesProcedure = "/atoll.v1.VolumeService/ListVolumes"
-	// VolumeServiceGetVolumeProcedure is the fully-qualified name of the VolumeService's GetVolume RPC.
+	// VolumeServiceGetVolumeProcedure is the procedure name of the VolumeService's GetVolume RPC.
 	VolumeServiceGetVolumeProcedure = "/atoll.v1.VolumeService/GetVolume"
-	// VolumeServiceCountMediaProcedure is the fully-qualified name of the VolumeService's CountMedia
-	// RPC.
+	// VolumeServiceCountMediaProcedure is the procedure name of the VolumeService's CountMedia RPC.
 	VolumeServiceCountMediaProcedure = "/atoll.v1.VolumeService/CountMedia"
-	// VolumeServiceResizeVolumeProcedure is the fully-qualified name of the VolumeService's
-	// ResizeVolume RPC.
+	// VolumeServiceResizeVolumeProcedure is the procedure name of the VolumeService's ResizeVolume RPC.
 	VolumeServiceResizeVolumeProcedure = "/atoll.v1.VolumeService/ResizeVolume"
-	// VolumeServiceDeleteVolumeProcedure is the fully-qualified name of the VolumeService's
-	// DeleteVolume RPC.
+	// VolumeServiceDeleteVolumeProcedure is the procedure name of the VolumeService's DeleteVolume RPC.
 	VolumeServiceDeleteVolumeProcedure = "/atoll.v1.VolumeService/DeleteVolume"
-	// VolumeServiceCheckVolumeProcedure is the fully-qualified name of the VolumeService's CheckVolume
-	// RPC.
+	// VolumeServiceCheckVolumeProcedure is the procedure name of the VolumeService's CheckVolume RPC.
 	VolumeServiceCheckVolumeProcedure = "/atoll.v1.VolumeService/CheckVolume"
-	// VolumeServiceSetSettingsProcedure is the fully-qualified name of the VolumeService's SetSettings
-	// RPC.
+	// VolumeServiceSetSettingsProcedure is the procedure name of the VolumeService's SetSettings RPC.
 	VolumeServiceSetSettingsProcedure = "/atoll.v1.VolumeService/SetSettings"
-	// VolumeServiceSetRedundancyProcedure is the fully-qualified name of the VolumeService's
-	// SetRedundancy RPC.
+	// VolumeServiceSetRedundancyProcedure is the procedure name of the VolumeService's SetRedundancy
+	// RPC.
 	VolumeServiceSetRedundancyProcedure = "/atoll.v1.VolumeService/SetRedundancy"
-	// VolumeServiceEstimateCompressionProcedure is the fully-qualified name of the VolumeService's
+	// VolumeServiceEstimateCompressionProcedure is the procedure name of the VolumeService's
 	// EstimateCompression RPC.
 	VolumeServiceEstimateCompressionProcedure = "/atoll.v1.VolumeService/EstimateCompression"
-	// VolumeServiceRecoverVolumeProcedure is the fully-qualified name of the VolumeService's
-	// RecoverVolume RPC.
+	// VolumeServiceRecoverVolumeProcedure is the procedure name of the VolumeService's RecoverVolume
+	// RPC.
 	VolumeServiceRecoverVolumeProcedure = "/atoll.v1.VolumeService/RecoverVolume"
-	// VolumeServiceSalvageVolumeProcedure is the fully-qualified name of the VolumeService's
-	// SalvageVolume RPC.
+	// VolumeServiceSalvageVolumeProcedure is the procedure name of the VolumeService's SalvageVolume
+	// RPC.
 	VolumeServiceSalvageVolumeProcedure = "/atoll.v1.VolumeService/SalvageVolume"
-	// VolumeServiceMoveVolumeProcedure is the fully-qualified name of the VolumeService's MoveVolume
-	// RPC.
+	// VolumeServiceMoveVolumeProcedure is the procedure name of the VolumeService's MoveVolume RPC.
 	VolumeServiceMoveVolumeProcedure = "/atoll.v1.VolumeService/MoveVolume"
-	// VolumeServiceAttachVolumeProcedure is the fully-qualified name of the VolumeService's
-	// AttachVolume RPC.
+	// VolumeServiceAttachVolumeProcedure is the procedure name of the VolumeService's AttachVolume RPC.
 	VolumeServiceAttachVolumeProcedure = "/atoll.v1.VolumeService/AttachVolume"
-	// VolumeServiceFenceVolumeProcedure is the fully-qualified name of the VolumeService's FenceVolume
-	// RPC.
+	// VolumeServiceFenceVolumeProcedure is the procedure name of the VolumeService's FenceVolume RPC.
 	VolumeServiceFenceVolumeProcedure = "/atoll.v1.VolumeService/FenceVolume"
-	// VolumeServiceFreezeVolumeProcedure is the fully-qualified name of the VolumeService's
-	// FreezeVolume RPC.
+	// VolumeServiceFreezeVolumeProcedure is the procedure name of the VolumeService's FreezeVolume RPC.
 	VolumeServiceFreezeVolumeProcedure = "/atoll.v1.VolumeService/FreezeVolume"
-	// VolumeServiceThawVolumeProcedure is the fully-qualified name of the VolumeService's ThawVolume
-	// RPC.
+	// VolumeServiceThawVolumeProcedure is the procedure name of the VolumeService's ThawVolume RPC.
 	VolumeServiceThawVolumeProcedure = "/atoll.v1.VolumeService/ThawVolume"
-	// VolumeServiceWatchFreezeProcedure is the fully-qualified name of the VolumeService's WatchFreeze
-	// RPC.
+	// VolumeServiceWatchFreezeProcedure is the procedure name of the VolumeService's WatchFreeze RPC.
 	VolumeServiceWatchFreezeProcedure = "/atoll.v1.VolumeService/WatchFreeze"
-	// VolumeServiceLogRecordProcedure is the fully-qualified name of the VolumeService's LogRecord RPC.
+	// VolumeServiceLogRecordProcedure is the procedure name of the VolumeService's LogRecord RPC.
 	VolumeServiceLogRecordProcedure = "/atoll.v1.VolumeService/LogRecord"
-	// VolumeServiceFailWritersProcedure is the fully-qualified name of the VolumeService's FailWriters
-	// RPC.
+	// VolumeServiceFailWritersProcedure is the procedure name of the VolumeService's FailWriters RPC.
 	VolumeServiceFailWritersProcedure = "/atoll.v1.VolumeService/FailWriters"
-	// VersionServiceCreateVersionProcedure is the fully-qualified name of the VersionService's
-	// CreateVersion RPC.
-	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
-	// VersionServiceHoldGroupProcedure is the fully-qualified name of the VersionService's HoldGroup
+	// VersionServiceCreateVersionProcedure is the procedure name of the VersionService's CreateVersion
 	// RPC.
+	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
+	// VersionServiceHoldGroupProcedure is the procedure name of the VersionService's HoldGroup RPC.
 	VersionServiceHoldGroupProcedure = "/atoll.v1.VersionService/HoldGroup"
-	// VersionServiceSettleGroupProcedure is the fully-qualified name of the VersionService's
-	// SettleGroup RPC.
+	// VersionServiceSettleGroupProcedure is the procedure name of the VersionService's SettleGroup RPC.
 	VersionServiceSettleGroupProcedure = "/atoll.v1.VersionService/SettleGroup"
-	// VersionServiceListVersionsProcedure is the fully-qualified name of the VersionService's
-	// ListVersions RPC.
+	// VersionServiceListVersionsProcedure is the procedure name of the VersionService's ListVersions
+	// RPC.
 	VersionServiceListVersionsProcedure = "/atoll.v1.VersionService/ListVersions"
-	// VersionServiceUpdateVersionProcedure is the fully-qualified name of the VersionService's
-	// UpdateVersion RPC.
+	// VersionServiceUpdateVersionProcedure is the procedure name of the VersionService's UpdateVersion
+	// RPC.
 	VersionServiceUpdateVersionProcedure = "/atoll.v1.VersionService/UpdateVersion"
-	// VersionServiceDeleteVersionProcedure is the fully-qualified name of the VersionService's
-	// DeleteVersion RPC.
+	// VersionServiceDeleteVersionProcedure is the procedure name of the VersionService's DeleteVersion
+	// RPC.
 	VersionServiceDeleteVersionProcedure = "/atoll.v1.VersionService/DeleteVersion"
-	// VersionServiceReleaseVersionProcedure is the fully-qualified name of the VersionService's
+	// VersionServiceReleaseVersionProcedure is the procedure name of the VersionService's
 	// ReleaseVersion RPC.
 	VersionServiceReleaseVersionProcedure = "/atoll.v1.VersionService/ReleaseVersion"
-	// VersionServiceRestoreVersionProcedure is the fully-qualified name of the VersionService's
+	// VersionServiceRestoreVersionProcedure is the procedure name of the VersionService's
 	// RestoreVersion RPC.
 	VersionServiceRestoreVersionProcedure = "/atoll.v1.VersionService/RestoreVersion"
-	// VersionServiceCloneVersionProcedure is the fully-qualified name of the VersionService's
-	// CloneVersion RPC.
-	VersionServiceCloneVersionProcedure = "/atoll.v1.VersionService/CloneVersion"
-	// VersionServiceFlattenProcedure is the fully-qualified name of the VersionService's Flatten RPC.
-	VersionServiceFlattenProcedure = "/atoll.v1.VersionService/Flatten"
-	// VersionServiceListChildrenProcedure is the fully-qualified name of the VersionService's
-	// ListChildren RPC.
-	VersionServiceListChildrenProcedure = "/atoll.v1.VersionService/ListChildren"
-	// VersionServiceDiffProcedure is the fully-qualified name of the VersionService's Diff RPC.
-	VersionServiceDiffProcedure = "/atoll.v1.VersionService/Diff"
-	// VersionServiceSetScheduleProcedure is the fully-qualified name of the VersionService's
-	// SetSchedule RPC.
-	VersionServiceSetScheduleProcedure = "/atoll.v1.VersionService/SetSchedule"
-	// VersionServiceBeginImportProcedure is the fully-qualified name of the VersionService's
-	// BeginImport RPC.
-	VersionServiceBeginImportProcedure = "/atoll.v1.VersionService/BeginImport"
-	// VersionServiceCommitImportProcedure is the fully-qualified name of the VersionService's
-	// CommitImport RPC.
-	VersionServiceCommitImportProcedure = "/atoll.v1.VersionService/CommitImport"
-	// VersionServiceAbortImportProcedure is the fully-qualified name of the VersionService's
-	// AbortImport RPC.
-	VersionServiceAbortImportProcedure = "/atoll.v1.VersionService/AbortImport"
-	// VersionServiceKeepImportProcedure is the fully-qualified name of the VersionService's KeepImport
+	// VersionServiceCloneVersionProcedure is the procedure name of the VersionService's CloneVersion
 	// RPC.
+	VersionServiceCloneVersionProcedure = "/atoll.v1.VersionService/CloneVersion"
+	// VersionServiceFlattenProcedure is the procedure name of the VersionService's Flatten RPC.
+	VersionServiceFlattenProcedure = "/atoll.v1.VersionService/Flatten"
+	// VersionServiceListChildrenProcedure is the procedure name of the VersionService's ListChildren
+	// RPC.
+	VersionServiceListChildrenProcedure = "/atoll.v1.VersionService/ListChildren"
+	// VersionServiceDiffProcedure is the procedure name of the VersionService's Diff RPC.
+	VersionServiceDiffProcedure = "/atoll.v1.VersionService/Diff"
+	// VersionServiceSetScheduleProcedure is the procedure name of the VersionService's SetSchedule RPC.
+	VersionServiceSetScheduleProcedure = "/atoll.v1.VersionService/SetSchedule"
+	// VersionServiceBeginImportProcedure is the procedure name of the VersionService's BeginImport RPC.
+	VersionServiceBeginImportProcedure = "/atoll.v1.VersionService/BeginImport"
+	// VersionServiceCommitImportProcedure is the procedure name of the VersionService's CommitImport
+	// RPC.
+	VersionServiceCommitImportProcedure = "/atoll.v1.VersionService/CommitImport"
+	// VersionServiceAbortImportProcedure is the procedure name of the VersionService's AbortImport RPC.
+	VersionServiceAbortImportProcedure = "/atoll.v1.VersionService/AbortImport"
+	// VersionServiceKeepImportProcedure is the procedure name of the VersionService's KeepImport RPC.
 	VersionServiceKeepImportProcedure = "/atoll.v1.VersionService/KeepImport"
-	// NamespaceServiceMakeDirectoryProcedure is the fully-qualified name of the NamespaceService's
+	// NamespaceServiceMakeDirectoryProcedure is the procedure name of the NamespaceService's
 	// MakeDirectory RPC.
 	NamespaceServiceMakeDirectoryProcedure = "/atoll.v1.NamespaceService/MakeDirectory"
-	// NamespaceServiceRemoveDirectoryProcedure is the fully-qualified name of the NamespaceService's
+	// NamespaceServiceRemoveDirectoryProcedure is the procedure name of the NamespaceService's
 	// RemoveDirectory RPC.
 	NamespaceServiceRemoveDirectoryProcedure = "/atoll.v1.NamespaceService/RemoveDirectory"
-	// NamespaceServiceListDirectoryProcedure is the fully-qualified name of the NamespaceService's
+	// NamespaceServiceListDirectoryProcedure is the procedure name of the NamespaceService's
 	// ListDirectory RPC.
 	NamespaceServiceListDirectoryProcedure = "/atoll.v1.NamespaceService/ListDirectory"
-	// NamespaceServiceGetEntryProcedure is the fully-qualified name of the NamespaceService's GetEntry
-	// RPC.
+	// NamespaceServiceGetEntryProcedure is the procedure name of the NamespaceService's GetEntry RPC.
 	NamespaceServiceGetEntryProcedure = "/atoll.v1.NamespaceService/GetEntry"
-	// NamespaceServiceRenameProcedure is the fully-qualified name of the NamespaceService's Rename RPC.
+	// NamespaceServiceRenameProcedure is the procedure name of the NamespaceService's Rename RPC.
 	NamespaceServiceRenameProcedure = "/atoll.v1.NamespaceService/Rename"
-	// NamespaceServiceChangeOwnerProcedure is the fully-qualified name of the NamespaceService's
-	// ChangeOwner RPC.
-	NamespaceServiceChangeOwnerProcedure = "/atoll.v1.NamespaceService/ChangeOwner"
-	// NamespaceServiceSetGrantProcedure is the fully-qualified name of the NamespaceService's SetGrant
+	// NamespaceServiceChangeOwnerProcedure is the procedure name of the NamespaceService's ChangeOwner
 	// RPC.
+	NamespaceServiceChangeOwnerProcedure = "/atoll.v1.NamespaceService/ChangeOwner"
+	// NamespaceServiceSetGrantProcedure is the procedure name of the NamespaceService's SetGrant RPC.
 	NamespaceServiceSetGrantProcedure = "/atoll.v1.NamespaceService/SetGrant"
-	// NamespaceServiceListGrantsProcedure is the fully-qualified name of the NamespaceService's
-	// ListGrants RPC.
+	// NamespaceServiceListGrantsProcedure is the procedure name of the NamespaceService's ListGrants
+	// RPC.
 	NamespaceServiceListGrantsProcedure = "/atoll.v1.NamespaceService/ListGrants"
-	// NamespaceServiceSetPropertiesProcedure is the fully-qualified name of the NamespaceService's
+	// NamespaceServiceSetPropertiesProcedure is the procedure name of the NamespaceService's
 	// SetProperties RPC.
 	NamespaceServiceSetPropertiesProcedure = "/atoll.v1.NamespaceService/SetProperties"
-	// NamespaceServiceSetLimitsProcedure is the fully-qualified name of the NamespaceService's
-	// SetLimits RPC.
+	// NamespaceServiceSetLimitsProcedure is the procedure name of the NamespaceService's SetLimits RPC.
 	NamespaceServiceSetLimitsProcedure = "/atoll.v1.NamespaceService/SetLimits"
-	// NamespaceServiceSetQuotaProcedure is the fully-qualified name of the NamespaceService's SetQuota
-	// RPC.
+	// NamespaceServiceSetQuotaProcedure is the procedure name of the NamespaceService's SetQuota RPC.
 	NamespaceServiceSetQuotaProcedure = "/atoll.v1.NamespaceService/SetQuota"
-	// TrashServiceMoveToTrashProcedure is the fully-qualified name of the TrashService's MoveToTrash
-	// RPC.
+	// TrashServiceMoveToTrashProcedure is the procedure name of the TrashService's MoveToTrash RPC.
 	TrashServiceMoveToTrashProcedure = "/atoll.v1.TrashService/MoveToTrash"
-	// TrashServiceListTrashProcedure is the fully-qualified name of the TrashService's ListTrash RPC.
+	// TrashServiceListTrashProcedure is the procedure name of the TrashService's ListTrash RPC.
 	TrashServiceListTrashProcedure = "/atoll.v1.TrashService/ListTrash"
-	// TrashServiceRestoreTrashProcedure is the fully-qualified name of the TrashService's RestoreTrash
-	// RPC.
+	// TrashServiceRestoreTrashProcedure is the procedure name of the TrashService's RestoreTrash RPC.
 	TrashServiceRestoreTrashProcedure = "/atoll.v1.TrashService/RestoreTrash"
-	// TrashServicePurgeTrashProcedure is the fully-qualified name of the TrashService's PurgeTrash RPC.
+	// TrashServicePurgeTrashProcedure is the procedure name of the TrashService's PurgeTrash RPC.
 	TrashServicePurgeTrashProcedure = "/atoll.v1.TrashService/PurgeTrash"
-	// UserServiceCreateUserProcedure is the fully-qualified name of the UserService's CreateUser RPC.
+	// UserServiceCreateUserProcedure is the procedure name of the UserService's CreateUser RPC.
 	UserServiceCreateUserProcedure = "/atoll.v1.UserService/CreateUser"
-	// UserServiceListUsersProcedure is the fully-qualified name of the UserService's ListUsers RPC.
+	// UserServiceListUsersProcedure is the procedure name of the UserService's ListUsers RPC.
 	UserServiceListUsersProcedure = "/atoll.v1.UserService/ListUsers"
-	// UserServiceUpdateUserProcedure is the fully-qualified name of the UserService's UpdateUser RPC.
+	// UserServiceUpdateUserProcedure is the procedure name of the UserService's UpdateUser RPC.
 	UserServiceUpdateUserProcedure = "/atoll.v1.UserService/UpdateUser"
-	// UserServiceDeleteUserProcedure is the fully-qualified name of the UserService's DeleteUser RPC.
+	// UserServiceDeleteUserProcedure is the procedure name of the UserService's DeleteUser RPC.
 	UserServiceDeleteUserProcedure = "/atoll.v1.UserService/DeleteUser"
-	// UserServiceAuthenticateProcedure is the fully-qualified name of the UserService's Authenticate
-	// RPC.
+	// UserServiceAuthenticateProcedure is the procedure name of the UserService's Authenticate RPC.
 	UserServiceAuthenticateProcedure = "/atoll.v1.UserService/Authenticate"
-	// UserServiceCertifyUserProcedure is the fully-qualified name of the UserService's CertifyUser RPC.
+	// UserServiceCertifyUserProcedure is the procedure name of the UserService's CertifyUser RPC.
 	UserServiceCertifyUserProcedure = "/atoll.v1.UserService/CertifyUser"
-	// SignOnServiceGetIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// SignOnServiceGetIdentityProviderProcedure is the procedure name of the SignOnService's
 	// GetIdentityProvider RPC.
 	SignOnServiceGetIdentityProviderProcedure = "/atoll.v1.SignOnService/GetIdentityProvider"
-	// SignOnServiceSetIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// SignOnServiceSetIdentityProviderProcedure is the procedure name of the SignOnService's
 	// SetIdentityProvider RPC.
 	SignOnServiceSetIdentityProviderProcedure = "/atoll.v1.SignOnService/SetIdentityProvider"
-	// SignOnServiceRemoveIdentityProviderProcedure is the fully-qualified name of the SignOnService's
+	// SignOnServiceRemoveIdentityProviderProcedure is the procedure name of the SignOnService's
 	// RemoveIdentityProvider RPC.
 	SignOnServiceRemoveIdentityProviderProcedure = "/atoll.v1.SignOnService/RemoveIdentityProvider"
-	// SignOnServiceEndLoginsProcedure is the fully-qualified name of the SignOnService's EndLogins RPC.
+	// SignOnServiceEndLoginsProcedure is the procedure name of the SignOnService's EndLogins RPC.
 	SignOnServiceEndLoginsProcedure = "/atoll.v1.SignOnService/EndLogins"
-	// TaskServiceListTasksProcedure is the fully-qualified name of the TaskService's ListTasks RPC.
+	// TaskServiceListTasksProcedure is the procedure name of the TaskService's ListTasks RPC.
 	TaskServiceListTasksProcedure = "/atoll.v1.TaskService/ListTasks"
-	// TaskServiceGetTaskProcedure is the fully-qualified name of the TaskService's GetTask RPC.
+	// TaskServiceGetTaskProcedure is the procedure name of the TaskService's GetTask RPC.
 	TaskServiceGetTaskProcedure = "/atoll.v1.TaskService/GetTask"
-	// TaskServiceCancelTaskProcedure is the fully-qualified name of the TaskService's CancelTask RPC.
+	// TaskServiceCancelTaskProcedure is the procedure name of the TaskService's CancelTask RPC.
 	TaskServiceCancelTaskProcedure = "/atoll.v1.TaskService/CancelTask"
-	// RemoteServiceAddRemoteProcedure is the fully-qualified name of the RemoteService's AddRemote RPC.
+	// RemoteServiceAddRemoteProcedure is the procedure name of the RemoteService's AddRemote RPC.
 	RemoteServiceAddRemoteProcedure = "/atoll.v1.RemoteService/AddRemote"
-	// RemoteServiceCheckRemoteProcedure is the fully-qualified name of the RemoteService's CheckRemote
-	// RPC.
+	// RemoteServiceCheckRemoteProcedure is the procedure name of the RemoteService's CheckRemote RPC.
 	RemoteServiceCheckRemoteProcedure = "/atoll.v1.RemoteService/CheckRemote"
-	// RemoteServiceListRemotesProcedure is the fully-qualified name of the RemoteService's ListRemotes
-	// RPC.
+	// RemoteServiceListRemotesProcedure is the procedure name of the RemoteService's ListRemotes RPC.
 	RemoteServiceListRemotesProcedure = "/atoll.v1.RemoteService/ListRemotes"
-	// RemoteServiceSetRemoteRateProcedure is the fully-qualified name of the RemoteService's
-	// SetRemoteRate RPC.
+	// RemoteServiceSetRemoteRateProcedure is the procedure name of the RemoteService's SetRemoteRate
+	// RPC.
 	RemoteServiceSetRemoteRateProcedure = "/atoll.v1.RemoteService/SetRemoteRate"
-	// RemoteServiceRemoveRemoteProcedure is the fully-qualified name of the RemoteService's
-	// RemoveRemote RPC.
+	// RemoteServiceRemoveRemoteProcedure is the procedure name of the RemoteService's RemoveRemote RPC.
 	RemoteServiceRemoveRemoteProcedure = "/atoll.v1.RemoteService/RemoveRemote"
-	// RemoteServiceCopyToRemoteProcedure is the fully-qualified name of the RemoteService's
-	// CopyToRemote RPC.
+	// RemoteServiceCopyToRemoteProcedure is the procedure name of the RemoteService's CopyToRemote RPC.
 	RemoteServiceCopyToRemoteProcedure = "/atoll.v1.RemoteService/CopyToRemote"
-	// RemoteServiceSetRemoteScheduleProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceSetRemoteScheduleProcedure is the procedure name of the RemoteService's
 	// SetRemoteSchedule RPC.
 	RemoteServiceSetRemoteScheduleProcedure = "/atoll.v1.RemoteService/SetRemoteSchedule"
-	// RemoteServiceListExpiringCopiesProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceListExpiringCopiesProcedure is the procedure name of the RemoteService's
 	// ListExpiringCopies RPC.
 	RemoteServiceListExpiringCopiesProcedure = "/atoll.v1.RemoteService/ListExpiringCopies"
-	// RemoteServiceSetRemoteRuleProcedure is the fully-qualified name of the RemoteService's
-	// SetRemoteRule RPC.
+	// RemoteServiceSetRemoteRuleProcedure is the procedure name of the RemoteService's SetRemoteRule
+	// RPC.
 	RemoteServiceSetRemoteRuleProcedure = "/atoll.v1.RemoteService/SetRemoteRule"
-	// RemoteServiceUpdateRemoteRuleProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceUpdateRemoteRuleProcedure is the procedure name of the RemoteService's
 	// UpdateRemoteRule RPC.
 	RemoteServiceUpdateRemoteRuleProcedure = "/atoll.v1.RemoteService/UpdateRemoteRule"
-	// RemoteServiceRemoveRemoteRuleProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceRemoveRemoteRuleProcedure is the procedure name of the RemoteService's
 	// RemoveRemoteRule RPC.
 	RemoteServiceRemoveRemoteRuleProcedure = "/atoll.v1.RemoteService/RemoveRemoteRule"
-	// RemoteServiceListRemoteRulesProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceListRemoteRulesProcedure is the procedure name of the RemoteService's
 	// ListRemoteRules RPC.
 	RemoteServiceListRemoteRulesProcedure = "/atoll.v1.RemoteService/ListRemoteRules"
-	// RemoteServiceListCopiesProcedure is the fully-qualified name of the RemoteService's ListCopies
-	// RPC.
+	// RemoteServiceListCopiesProcedure is the procedure name of the RemoteService's ListCopies RPC.
 	RemoteServiceListCopiesProcedure = "/atoll.v1.RemoteService/ListCopies"
-	// RemoteServiceVerifyRemoteProcedure is the fully-qualified name of the RemoteService's
-	// VerifyRemote RPC.
+	// RemoteServiceVerifyRemoteProcedure is the procedure name of the RemoteService's VerifyRemote RPC.
 	RemoteServiceVerifyRemoteProcedure = "/atoll.v1.RemoteService/VerifyRemote"
-	// RemoteServiceSetRemoteScrubProcedure is the fully-qualified name of the RemoteService's
-	// SetRemoteScrub RPC.
+	// RemoteServiceSetRemoteScrubProcedure is the procedure name of the RemoteService's SetRemoteScrub
+	// RPC.
 	RemoteServiceSetRemoteScrubProcedure = "/atoll.v1.RemoteService/SetRemoteScrub"
-	// RemoteServiceRestoreFromRemoteProcedure is the fully-qualified name of the RemoteService's
+	// RemoteServiceRestoreFromRemoteProcedure is the procedure name of the RemoteService's
 	// RestoreFromRemote RPC.
 	RemoteServiceRestoreFromRemoteProcedure = "/atoll.v1.RemoteService/RestoreFromRemote"
-	// RemoteServicePruneRemoteProcedure is the fully-qualified name of the RemoteService's PruneRemote
-	// RPC.
+	// RemoteServicePruneRemoteProcedure is the procedure name of the RemoteService's PruneRemote RPC.
 	RemoteServicePruneRemoteProcedure = "/atoll.v1.RemoteService/PruneRemote"
-	// MountServiceMountProcedure is the fully-qualified name of the MountService's Mount RPC.
+	// MountServiceMountProcedure is the procedure name of the MountService's Mount RPC.
 	MountServiceMountProcedure = "/atoll.v1.MountService/Mount"
-	// MountServiceUnmountProcedure is the fully-qualified name of the MountService's Unmount RPC.
+	// MountServiceUnmountProcedure is the procedure name of the MountService's Unmount RPC.
 	MountServiceUnmountProcedure = "/atoll.v1.MountService/Unmount"
-	// MountServiceListMountsProcedure is the fully-qualified name of the MountService's ListMounts RPC.
+	// MountServiceListMountsProcedure is the procedure name of the MountService's ListMounts RPC.
 	MountServiceListMountsProcedure = "/atoll.v1.MountService/ListMounts"
-	// MirrorServiceCreateMirrorProcedure is the fully-qualified name of the MirrorService's
-	// CreateMirror RPC.
+	// MirrorServiceCreateMirrorProcedure is the procedure name of the MirrorService's CreateMirror RPC.
 	MirrorServiceCreateMirrorProcedure = "/atoll.v1.MirrorService/CreateMirror"
-	// MirrorServiceListMirrorsProcedure is the fully-qualified name of the MirrorService's ListMirrors
-	// RPC.
+	// MirrorServiceListMirrorsProcedure is the procedure name of the MirrorService's ListMirrors RPC.
 	MirrorServiceListMirrorsProcedure = "/atoll.v1.MirrorService/ListMirrors"
-	// MirrorServiceUpdateMirrorProcedure is the fully-qualified name of the MirrorService's
-	// UpdateMirror RPC.
+	// MirrorServiceUpdateMirrorProcedure is the procedure name of the MirrorService's UpdateMirror RPC.
 	MirrorServiceUpdateMirrorProcedure = "/atoll.v1.MirrorService/UpdateMirror"
-	// MirrorServiceSyncMirrorProcedure is the fully-qualified name of the MirrorService's SyncMirror
-	// RPC.
+	// MirrorServiceSyncMirrorProcedure is the procedure name of the MirrorService's SyncMirror RPC.
 	MirrorServiceSyncMirrorProcedure = "/atoll.v1.MirrorService/SyncMirror"
-	// MirrorServicePromoteMirrorProcedure is the fully-qualified name of the MirrorService's
-	// PromoteMirror RPC.
+	// MirrorServicePromoteMirrorProcedure is the procedure name of the MirrorService's PromoteMirror
+	// RPC.
 	MirrorServicePromoteMirrorProcedure = "/atoll.v1.MirrorService/PromoteMirror"
-	// MirrorServiceDemoteMirrorProcedure is the fully-qualified name of the MirrorService's
-	// DemoteMirror RPC.
+	// MirrorServiceDemoteMirrorProcedure is the procedure name of the MirrorService's DemoteMirror RPC.
 	MirrorServiceDemoteMirrorProcedure = "/atoll.v1.MirrorService/DemoteMirror"
-	// MirrorServiceResyncMirrorProcedure is the fully-qualified name of the MirrorService's
-	// ResyncMirror RPC.
+	// MirrorServiceResyncMirrorProcedure is the procedure name of the MirrorService's ResyncMirror RPC.
 	MirrorServiceResyncMirrorProcedure = "/atoll.v1.MirrorService/ResyncMirror"
-	// MirrorServiceRemoveMirrorProcedure is the fully-qualified name of the MirrorService's
-	// RemoveMirror RPC.
+	// MirrorServiceRemoveMirrorProcedure is the procedure name of the MirrorService's RemoveMirror RPC.
 	MirrorServiceRemoveMirrorProcedure = "/atoll.v1.MirrorService/RemoveMirror"
-	// MirrorServiceShareMirrorProcedure is the fully-qualified name of the MirrorService's ShareMirror
-	// RPC.
+	// MirrorServiceShareMirrorProcedure is the procedure name of the MirrorService's ShareMirror RPC.
 	MirrorServiceShareMirrorProcedure = "/atoll.v1.MirrorService/ShareMirror"
-	// MirrorServiceExchangeMirrorProcedure is the fully-qualified name of the MirrorService's
-	// ExchangeMirror RPC.
+	// MirrorServiceExchangeMirrorProcedure is the procedure name of the MirrorService's ExchangeMirror
+	// RPC.
 	MirrorServiceExchangeMirrorProcedure = "/atoll.v1.MirrorService/ExchangeMirror"
-	// MirrorServiceReportMirrorProcedure is the fully-qualified name of the MirrorService's
-	// ReportMirror RPC.
+	// MirrorServiceReportMirrorProcedure is the procedure name of the MirrorService's ReportMirror RPC.
 	MirrorServiceReportMirrorProcedure = "/atoll.v1.MirrorService/ReportMirror"
-	// MirrorServiceGetMirrorPagesProcedure is the fully-qualified name of the MirrorService's
-	// GetMirrorPages RPC.
+	// MirrorServiceGetMirrorPagesProcedure is the procedure name of the MirrorService's GetMirrorPages
+	// RPC.
 	MirrorServiceGetMirrorPagesProcedure = "/atoll.v1.MirrorService/GetMirrorPages"
-	// MirrorServiceStepMirrorProcedure is the fully-qualified name of the MirrorService's StepMirror
-	// RPC.
+	// MirrorServiceStepMirrorProcedure is the procedure name of the MirrorService's StepMirror RPC.
 	MirrorServiceStepMirrorProcedure = "/atoll.v1.MirrorService/StepMirror"
-	// InsightServiceGetHistoryProcedure is the fully-qualified name of the InsightService's GetHistory
-	// RPC.
+	// InsightServiceGetHistoryProcedure is the procedure name of the InsightService's GetHistory RPC.
 	InsightServiceGetHistoryProcedure = "/atoll.v1.InsightService/GetHistory"
-	// InsightServiceGetHistorySamplesProcedure is the fully-qualified name of the InsightService's
+	// InsightServiceGetHistorySamplesProcedure is the procedure name of the InsightService's
 	// GetHistorySamples RPC.
 	InsightServiceGetHistorySamplesProcedure = "/atoll.v1.InsightService/GetHistorySamples"
-	// InsightServiceGetCapacityProcedure is the fully-qualified name of the InsightService's
-	// GetCapacity RPC.
+	// InsightServiceGetCapacityProcedure is the procedure name of the InsightService's GetCapacity RPC.
 	InsightServiceGetCapacityProcedure = "/atoll.v1.InsightService/GetCapacity"
-	// InsightServiceGetMediumHealthProcedure is the fully-qualified name of the InsightService's
+	// InsightServiceGetMediumHealthProcedure is the procedure name of the InsightService's
 	// GetMediumHealth RPC.
 	InsightServiceGetMediumHealthProcedure = "/atoll.v1.InsightService/GetMediumHealth"
-	// InsightServiceListClientsProcedure is the fully-qualified name of the InsightService's
-	// ListClients RPC.
+	// InsightServiceListClientsProcedure is the procedure name of the InsightService's ListClients RPC.
 	InsightServiceListClientsProcedure = "/atoll.v1.InsightService/ListClients"
-	// InsightServiceListKeysProcedure is the fully-qualified name of the InsightService's ListKeys RPC.
+	// InsightServiceListKeysProcedure is the procedure name of the InsightService's ListKeys RPC.
 	InsightServiceListKeysProcedure = "/atoll.v1.InsightService/ListKeys"
-	// InsightServiceGetKeyProcedure is the fully-qualified name of the InsightService's GetKey RPC.
+	// InsightServiceGetKeyProcedure is the procedure name of the InsightService's GetKey RPC.
 	InsightServiceGetKeyProcedure = "/atoll.v1.InsightService/GetKey"
-	// InsightServiceGetPermissionsProcedure is the fully-qualified name of the InsightService's
+	// InsightServiceGetPermissionsProcedure is the procedure name of the InsightService's
 	// GetPermissions RPC.
 	InsightServiceGetPermissionsProcedure = "/atoll.v1.InsightService/GetPermissions"
-	// EncryptionServiceGetEncryptionProcedure is the fully-qualified name of the EncryptionService's
+	// EncryptionServiceGetEncryptionProcedure is the procedure name of the EncryptionService's
 	// GetEncryption RPC.
 	EncryptionServiceGetEncryptionProcedure = "/atoll.v1.EncryptionService/GetEncryption"
-	// EncryptionServiceRotateKeyProcedure is the fully-qualified name of the EncryptionService's
-	// RotateKey RPC.
+	// EncryptionServiceRotateKeyProcedure is the procedure name of the EncryptionService's RotateKey
+	// RPC.
 	EncryptionServiceRotateKeyProcedure = "/atoll.v1.EncryptionService/RotateKey"
-	// EncryptionServiceReloadKeysProcedure is the fully-qualified name of the EncryptionService's
-	// ReloadKeys RPC.
+	// EncryptionServiceReloadKeysProcedure is the procedure name of the EncryptionService's ReloadKeys
+	// RPC.
 	EncryptionServiceReloadKeysProcedure = "/atoll.v1.EncryptionService/ReloadKeys"
-	// EncryptionServiceEncryptVolumeProcedure is the fully-qualified name of the EncryptionService's
+	// EncryptionServiceEncryptVolumeProcedure is the procedure name of the EncryptionService's
 	// EncryptVolume RPC.
 	EncryptionServiceEncryptVolumeProcedure = "/atoll.v1.EncryptionService/EncryptVolume"
-	// DemoServiceInjectProcedure is the fully-qualified name of the DemoService's Inject RPC.
+	// DemoServiceInjectProcedure is the procedure name of the DemoService's Inject RPC.
 	DemoServiceInjectProcedure = "/atoll.v1.DemoService/Inject"
-	// DemoServiceAddNodeProcedure is the fully-qualified name of the DemoService's AddNode RPC.
+	// DemoServiceAddNodeProcedure is the procedure name of the DemoService's AddNode RPC.
 	DemoServiceAddNodeProcedure = "/atoll.v1.DemoService/AddNode"
-	// S3ServiceCreateAccessKeyProcedure is the fully-qualified name of the S3Service's CreateAccessKey
-	// RPC.
+	// S3ServiceCreateAccessKeyProcedure is the procedure name of the S3Service's CreateAccessKey RPC.
 	S3ServiceCreateAccessKeyProcedure = "/atoll.v1.S3Service/CreateAccessKey"
-	// S3ServiceListAccessKeysProcedure is the fully-qualified name of the S3Service's ListAccessKeys
-	// RPC.
+	// S3ServiceListAccessKeysProcedure is the procedure name of the S3Service's ListAccessKeys RPC.
 	S3ServiceListAccessKeysProcedure = "/atoll.v1.S3Service/ListAccessKeys"
-	// S3ServiceRevokeAccessKeyProcedure is the fully-qualified name of the S3Service's RevokeAccessKey
-	// RPC.
+	// S3ServiceRevokeAccessKeyProcedure is the procedure name of the S3Service's RevokeAccessKey RPC.
 	S3ServiceRevokeAccessKeyProcedure = "/atoll.v1.S3Service/RevokeAccessKey"
-	// S3ServiceGetBucketRulesProcedure is the fully-qualified name of the S3Service's GetBucketRules
-	// RPC.
+	// S3ServiceGetBucketRulesProcedure is the procedure name of the S3Service's GetBucketRules RPC.
 	S3ServiceGetBucketRulesProcedure = "/atoll.v1.S3Service/GetBucketRules"
-	// S3ServiceSetBucketRulesProcedure is the fully-qualified name of the S3Service's SetBucketRules
-	// RPC.
+	// S3ServiceSetBucketRulesProcedure is the procedure name of the S3Service's SetBucketRules RPC.
 	S3ServiceSetBucketRulesProcedure = "/atoll.v1.S3Service/SetBucketRules"
-	// S3ServiceListExpiringObjectsProcedure is the fully-qualified name of the S3Service's
+	// S3ServiceListExpiringObjectsProcedure is the procedure name of the S3Service's
 	// ListExpiringObjects RPC.
 	S3ServiceListExpiringObjectsProcedure = "/atoll.v1.S3Service/ListExpiringObjects"
+)
+
+var (
+	clusterServiceGetStatusSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("GetStatus"),
+			Procedure:  ClusterServiceGetStatusProcedure,
+		}
+	})
+	clusterServiceListNodesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("ListNodes"),
+			Procedure:  ClusterServiceListNodesProcedure,
+		}
+	})
+	clusterServiceSetNodeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("SetNode"),
+			Procedure:  ClusterServiceSetNodeProcedure,
+		}
+	})
+	clusterServiceListLossesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("ListLosses"),
+			Procedure:  ClusterServiceListLossesProcedure,
+		}
+	})
+	clusterServiceAdoptSegmentsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("AdoptSegments"),
+			Procedure:  ClusterServiceAdoptSegmentsProcedure,
+		}
+	})
+	clusterServiceDiscardSegmentsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("DiscardSegments"),
+			Procedure:  ClusterServiceDiscardSegmentsProcedure,
+		}
+	})
+	clusterServiceAddDiskSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("AddDisk"),
+			Procedure:  ClusterServiceAddDiskProcedure,
+		}
+	})
+	clusterServiceListReplacementWarningsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("ListReplacementWarnings"),
+			Procedure:  ClusterServiceListReplacementWarningsProcedure,
+		}
+	})
+	clusterServiceGetConfigSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("GetConfig"),
+			Procedure:  ClusterServiceGetConfigProcedure,
+		}
+	})
+	clusterServiceSetConfigSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("SetConfig"),
+			Procedure:  ClusterServiceSetConfigProcedure,
+		}
+	})
+	clusterServiceDiagnoseSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("Diagnose"),
+			Procedure:  ClusterServiceDiagnoseProcedure,
+		}
+	})
+	clusterServiceCreateTokenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("CreateToken"),
+			Procedure:  ClusterServiceCreateTokenProcedure,
+		}
+	})
+	clusterServiceJoinSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("Join"),
+			Procedure:  ClusterServiceJoinProcedure,
+		}
+	})
+	clusterServiceParseQuantitySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("ParseQuantity"),
+			Procedure:  ClusterServiceParseQuantityProcedure,
+		}
+	})
+	clusterServiceFinalizeUpgradeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("FinalizeUpgrade"),
+			Procedure:  ClusterServiceFinalizeUpgradeProcedure,
+		}
+	})
+	clusterServiceResumeDeletionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods().ByName("ResumeDeletion"),
+			Procedure:  ClusterServiceResumeDeletionProcedure,
+		}
+	})
 )
 
 // ClusterServiceClient is a client for the atoll.v1.ClusterService service.
@@ -554,278 +595,10 @@ type ClusterServiceClient interface {
 	ResumeDeletion(context.Context, *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error)
 }
 
-// NewClusterServiceClient constructs a client for the atoll.v1.ClusterService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ClusterServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	clusterServiceMethods := atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods()
-	return &clusterServiceClient{
-		getStatus: connect.NewClient[atollv1.GetStatusRequest, atollv1.GetStatusResponse](
-			httpClient,
-			baseURL+ClusterServiceGetStatusProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("GetStatus")),
-			connect.WithClientOptions(opts...),
-		),
-		listNodes: connect.NewClient[atollv1.ListNodesRequest, atollv1.ListNodesResponse](
-			httpClient,
-			baseURL+ClusterServiceListNodesProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ListNodes")),
-			connect.WithClientOptions(opts...),
-		),
-		setNode: connect.NewClient[atollv1.SetNodeRequest, atollv1.Node](
-			httpClient,
-			baseURL+ClusterServiceSetNodeProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("SetNode")),
-			connect.WithClientOptions(opts...),
-		),
-		listLosses: connect.NewClient[atollv1.ListLossesRequest, atollv1.ListLossesResponse](
-			httpClient,
-			baseURL+ClusterServiceListLossesProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
-			connect.WithClientOptions(opts...),
-		),
-		adoptSegments: connect.NewClient[atollv1.AdoptSegmentsRequest, atollv1.Volume](
-			httpClient,
-			baseURL+ClusterServiceAdoptSegmentsProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("AdoptSegments")),
-			connect.WithClientOptions(opts...),
-		),
-		discardSegments: connect.NewClient[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse](
-			httpClient,
-			baseURL+ClusterServiceDiscardSegmentsProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("DiscardSegments")),
-			connect.WithClientOptions(opts...),
-		),
-		addDisk: connect.NewClient[atollv1.AddDiskRequest, atollv1.Node](
-			httpClient,
-			baseURL+ClusterServiceAddDiskProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("AddDisk")),
-			connect.WithClientOptions(opts...),
-		),
-		listReplacementWarnings: connect.NewClient[atollv1.ListReplacementWarningsRequest, atollv1.ListReplacementWarningsResponse](
-			httpClient,
-			baseURL+ClusterServiceListReplacementWarningsProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ListReplacementWarnings")),
-			connect.WithClientOptions(opts...),
-		),
-		getConfig: connect.NewClient[atollv1.GetConfigRequest, atollv1.GetConfigResponse](
-			httpClient,
-			baseURL+ClusterServiceGetConfigProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
-			connect.WithClientOptions(opts...),
-		),
-		setConfig: connect.NewClient[atollv1.SetConfigRequest, atollv1.SetConfigResponse](
-			httpClient,
-			baseURL+ClusterServiceSetConfigProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
-			connect.WithClientOptions(opts...),
-		),
-		diagnose: connect.NewClient[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse](
-			httpClient,
-			baseURL+ClusterServiceDiagnoseProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("Diagnose")),
-			connect.WithClientOptions(opts...),
-		),
-		createToken: connect.NewClient[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse](
-			httpClient,
-			baseURL+ClusterServiceCreateTokenProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("CreateToken")),
-			connect.WithClientOptions(opts...),
-		),
-		join: connect.NewClient[atollv1.JoinRequest, atollv1.JoinResponse](
-			httpClient,
-			baseURL+ClusterServiceJoinProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("Join")),
-			connect.WithClientOptions(opts...),
-		),
-		parseQuantity: connect.NewClient[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse](
-			httpClient,
-			baseURL+ClusterServiceParseQuantityProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
-			connect.WithClientOptions(opts...),
-		),
-		finalizeUpgrade: connect.NewClient[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse](
-			httpClient,
-			baseURL+ClusterServiceFinalizeUpgradeProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
-			connect.WithClientOptions(opts...),
-		),
-		resumeDeletion: connect.NewClient[atollv1.ResumeDeletionRequest, atollv1.ResumeDeletionResponse](
-			httpClient,
-			baseURL+ClusterServiceResumeDeletionProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ResumeDeletion")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// clusterServiceClient implements ClusterServiceClient.
-type clusterServiceClient struct {
-	getStatus               *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
-	listNodes               *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
-	setNode                 *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
-	listLosses              *connect.Client[atollv1.ListLossesRequest, atollv1.ListLossesResponse]
-	adoptSegments           *connect.Client[atollv1.AdoptSegmentsRequest, atollv1.Volume]
-	discardSegments         *connect.Client[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse]
-	addDisk                 *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
-	listReplacementWarnings *connect.Client[atollv1.ListReplacementWarningsRequest, atollv1.ListReplacementWarningsResponse]
-	getConfig               *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
-	setConfig               *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
-	diagnose                *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
-	createToken             *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
-	join                    *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
-	parseQuantity           *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
-	finalizeUpgrade         *connect.Client[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse]
-	resumeDeletion          *connect.Client[atollv1.ResumeDeletionRequest, atollv1.ResumeDeletionResponse]
-}
-
-// GetStatus calls atoll.v1.ClusterService.GetStatus.
-func (c *clusterServiceClient) GetStatus(ctx context.Context, req *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
-	response, err := c.getStatus.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListNodes calls atoll.v1.ClusterService.ListNodes.
-func (c *clusterServiceClient) ListNodes(ctx context.Context, req *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
-	response, err := c.listNodes.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetNode calls atoll.v1.ClusterService.SetNode.
-func (c *clusterServiceClient) SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error) {
-	response, err := c.setNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListLosses calls atoll.v1.ClusterService.ListLosses.
-func (c *clusterServiceClient) ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
-	response, err := c.listLosses.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AdoptSegments calls atoll.v1.ClusterService.AdoptSegments.
-func (c *clusterServiceClient) AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
-	response, err := c.adoptSegments.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// DiscardSegments calls atoll.v1.ClusterService.DiscardSegments.
-func (c *clusterServiceClient) DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
-	response, err := c.discardSegments.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AddDisk calls atoll.v1.ClusterService.AddDisk.
-func (c *clusterServiceClient) AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error) {
-	response, err := c.addDisk.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListReplacementWarnings calls atoll.v1.ClusterService.ListReplacementWarnings.
-func (c *clusterServiceClient) ListReplacementWarnings(ctx context.Context, req *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
-	response, err := c.listReplacementWarnings.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetConfig calls atoll.v1.ClusterService.GetConfig.
-func (c *clusterServiceClient) GetConfig(ctx context.Context, req *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
-	response, err := c.getConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetConfig calls atoll.v1.ClusterService.SetConfig.
-func (c *clusterServiceClient) SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
-	response, err := c.setConfig.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Diagnose calls atoll.v1.ClusterService.Diagnose.
-func (c *clusterServiceClient) Diagnose(ctx context.Context, req *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
-	response, err := c.diagnose.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CreateToken calls atoll.v1.ClusterService.CreateToken.
-func (c *clusterServiceClient) CreateToken(ctx context.Context, req *atollv1.CreateTokenRequest) (*atollv1.CreateTokenResponse, error) {
-	response, err := c.createToken.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Join calls atoll.v1.ClusterService.Join.
-func (c *clusterServiceClient) Join(ctx context.Context, req *atollv1.JoinRequest) (*atollv1.JoinResponse, error) {
-	response, err := c.join.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ParseQuantity calls atoll.v1.ClusterService.ParseQuantity.
-func (c *clusterServiceClient) ParseQuantity(ctx context.Context, req *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
-	response, err := c.parseQuantity.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// FinalizeUpgrade calls atoll.v1.ClusterService.FinalizeUpgrade.
-func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
-	response, err := c.finalizeUpgrade.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ResumeDeletion calls atoll.v1.ClusterService.ResumeDeletion.
-func (c *clusterServiceClient) ResumeDeletion(ctx context.Context, req *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error) {
-	response, err := c.resumeDeletion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewClusterServiceClient constructs a client for the atoll.v1.ClusterService service. Multiple
+// service clients may share a single connect.Client.
+func NewClusterServiceClient(client *connect.Client) ClusterServiceClient {
+	return &clusterServiceClient{client: client}
 }
 
 // ClusterServiceHandler is an implementation of the atoll.v1.ClusterService service.
@@ -871,215 +644,453 @@ type ClusterServiceHandler interface {
 	ResumeDeletion(context.Context, *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error)
 }
 
-// NewClusterServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	clusterServiceMethods := atollv1.File_atoll_proto.Services().ByName("ClusterService").Methods()
-	clusterServiceGetStatusHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceGetStatusProcedure,
-		svc.GetStatus,
-		connect.WithSchema(clusterServiceMethods.ByName("GetStatus")),
-		connect.WithHandlerOptions(opts...),
+// RegisterClusterServiceHandler registers svc as the atoll.v1.ClusterService implementation on
+// server.
+func RegisterClusterServiceHandler(server *connect.Server, svc ClusterServiceHandler) {
+	adapter := clusterServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: clusterServiceGetStatusSpec(), Handler: adapter.getStatus},
+		connect.Method{Spec: clusterServiceListNodesSpec(), Handler: adapter.listNodes},
+		connect.Method{Spec: clusterServiceSetNodeSpec(), Handler: adapter.setNode},
+		connect.Method{Spec: clusterServiceListLossesSpec(), Handler: adapter.listLosses},
+		connect.Method{Spec: clusterServiceAdoptSegmentsSpec(), Handler: adapter.adoptSegments},
+		connect.Method{Spec: clusterServiceDiscardSegmentsSpec(), Handler: adapter.discardSegments},
+		connect.Method{Spec: clusterServiceAddDiskSpec(), Handler: adapter.addDisk},
+		connect.Method{Spec: clusterServiceListReplacementWarningsSpec(), Handler: adapter.listReplacementWarnings},
+		connect.Method{Spec: clusterServiceGetConfigSpec(), Handler: adapter.getConfig},
+		connect.Method{Spec: clusterServiceSetConfigSpec(), Handler: adapter.setConfig},
+		connect.Method{Spec: clusterServiceDiagnoseSpec(), Handler: adapter.diagnose},
+		connect.Method{Spec: clusterServiceCreateTokenSpec(), Handler: adapter.createToken},
+		connect.Method{Spec: clusterServiceJoinSpec(), Handler: adapter.join},
+		connect.Method{Spec: clusterServiceParseQuantitySpec(), Handler: adapter.parseQuantity},
+		connect.Method{Spec: clusterServiceFinalizeUpgradeSpec(), Handler: adapter.finalizeUpgrade},
+		connect.Method{Spec: clusterServiceResumeDeletionSpec(), Handler: adapter.resumeDeletion},
 	)
-	clusterServiceListNodesHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceListNodesProcedure,
-		svc.ListNodes,
-		connect.WithSchema(clusterServiceMethods.ByName("ListNodes")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceSetNodeHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceSetNodeProcedure,
-		svc.SetNode,
-		connect.WithSchema(clusterServiceMethods.ByName("SetNode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceListLossesHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceListLossesProcedure,
-		svc.ListLosses,
-		connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceAdoptSegmentsHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceAdoptSegmentsProcedure,
-		svc.AdoptSegments,
-		connect.WithSchema(clusterServiceMethods.ByName("AdoptSegments")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceDiscardSegmentsHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceDiscardSegmentsProcedure,
-		svc.DiscardSegments,
-		connect.WithSchema(clusterServiceMethods.ByName("DiscardSegments")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceAddDiskHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceAddDiskProcedure,
-		svc.AddDisk,
-		connect.WithSchema(clusterServiceMethods.ByName("AddDisk")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceListReplacementWarningsHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceListReplacementWarningsProcedure,
-		svc.ListReplacementWarnings,
-		connect.WithSchema(clusterServiceMethods.ByName("ListReplacementWarnings")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceGetConfigHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceGetConfigProcedure,
-		svc.GetConfig,
-		connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceSetConfigHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceSetConfigProcedure,
-		svc.SetConfig,
-		connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceDiagnoseHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceDiagnoseProcedure,
-		svc.Diagnose,
-		connect.WithSchema(clusterServiceMethods.ByName("Diagnose")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceCreateTokenHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceCreateTokenProcedure,
-		svc.CreateToken,
-		connect.WithSchema(clusterServiceMethods.ByName("CreateToken")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceJoinHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceJoinProcedure,
-		svc.Join,
-		connect.WithSchema(clusterServiceMethods.ByName("Join")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceParseQuantityHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceParseQuantityProcedure,
-		svc.ParseQuantity,
-		connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceFinalizeUpgradeHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceFinalizeUpgradeProcedure,
-		svc.FinalizeUpgrade,
-		connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceResumeDeletionHandler := connect.NewUnaryHandlerSimple(
-		ClusterServiceResumeDeletionProcedure,
-		svc.ResumeDeletion,
-		connect.WithSchema(clusterServiceMethods.ByName("ResumeDeletion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.ClusterService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ClusterServiceGetStatusProcedure:
-			clusterServiceGetStatusHandler.ServeHTTP(w, r)
-		case ClusterServiceListNodesProcedure:
-			clusterServiceListNodesHandler.ServeHTTP(w, r)
-		case ClusterServiceSetNodeProcedure:
-			clusterServiceSetNodeHandler.ServeHTTP(w, r)
-		case ClusterServiceListLossesProcedure:
-			clusterServiceListLossesHandler.ServeHTTP(w, r)
-		case ClusterServiceAdoptSegmentsProcedure:
-			clusterServiceAdoptSegmentsHandler.ServeHTTP(w, r)
-		case ClusterServiceDiscardSegmentsProcedure:
-			clusterServiceDiscardSegmentsHandler.ServeHTTP(w, r)
-		case ClusterServiceAddDiskProcedure:
-			clusterServiceAddDiskHandler.ServeHTTP(w, r)
-		case ClusterServiceListReplacementWarningsProcedure:
-			clusterServiceListReplacementWarningsHandler.ServeHTTP(w, r)
-		case ClusterServiceGetConfigProcedure:
-			clusterServiceGetConfigHandler.ServeHTTP(w, r)
-		case ClusterServiceSetConfigProcedure:
-			clusterServiceSetConfigHandler.ServeHTTP(w, r)
-		case ClusterServiceDiagnoseProcedure:
-			clusterServiceDiagnoseHandler.ServeHTTP(w, r)
-		case ClusterServiceCreateTokenProcedure:
-			clusterServiceCreateTokenHandler.ServeHTTP(w, r)
-		case ClusterServiceJoinProcedure:
-			clusterServiceJoinHandler.ServeHTTP(w, r)
-		case ClusterServiceParseQuantityProcedure:
-			clusterServiceParseQuantityHandler.ServeHTTP(w, r)
-		case ClusterServiceFinalizeUpgradeProcedure:
-			clusterServiceFinalizeUpgradeHandler.ServeHTTP(w, r)
-		case ClusterServiceResumeDeletionProcedure:
-			clusterServiceResumeDeletionHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedClusterServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedClusterServiceHandler struct{}
 
 func (UnimplementedClusterServiceHandler) GetStatus(context.Context, *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.GetStatus is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.GetStatus is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListNodes is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.ListNodes is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) SetNode(context.Context, *atollv1.SetNodeRequest) (*atollv1.Node, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.SetNode is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.SetNode is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListLosses is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.ListLosses is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) AdoptSegments(context.Context, *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.AdoptSegments is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.AdoptSegments is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) DiscardSegments(context.Context, *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.DiscardSegments is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.DiscardSegments is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.AddDisk is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.AddDisk is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListReplacementWarnings is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.ListReplacementWarnings is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.GetConfig is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.GetConfig is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.SetConfig is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.SetConfig is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.Diagnose is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.Diagnose is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) CreateToken(context.Context, *atollv1.CreateTokenRequest) (*atollv1.CreateTokenResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.CreateToken is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.CreateToken is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) Join(context.Context, *atollv1.JoinRequest) (*atollv1.JoinResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.Join is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.Join is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ParseQuantity is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.ParseQuantity is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.FinalizeUpgrade is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.FinalizeUpgrade is not implemented")
 }
 
 func (UnimplementedClusterServiceHandler) ResumeDeletion(context.Context, *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ResumeDeletion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.ClusterService.ResumeDeletion is not implemented")
 }
+
+type clusterServiceClient struct {
+	client *connect.Client
+}
+
+func (c *clusterServiceClient) GetStatus(ctx context.Context, req *atollv1.GetStatusRequest) (*atollv1.GetStatusResponse, error) {
+	var res atollv1.GetStatusResponse
+	if err := c.client.CallUnary(ctx, clusterServiceGetStatusSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ListNodes(ctx context.Context, req *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error) {
+	var res atollv1.ListNodesResponse
+	if err := c.client.CallUnary(ctx, clusterServiceListNodesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+	var res atollv1.Node
+	if err := c.client.CallUnary(ctx, clusterServiceSetNodeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
+	var res atollv1.ListLossesResponse
+	if err := c.client.CallUnary(ctx, clusterServiceListLossesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, clusterServiceAdoptSegmentsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
+	var res atollv1.DiscardSegmentsResponse
+	if err := c.client.CallUnary(ctx, clusterServiceDiscardSegmentsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error) {
+	var res atollv1.Node
+	if err := c.client.CallUnary(ctx, clusterServiceAddDiskSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ListReplacementWarnings(ctx context.Context, req *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
+	var res atollv1.ListReplacementWarningsResponse
+	if err := c.client.CallUnary(ctx, clusterServiceListReplacementWarningsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) GetConfig(ctx context.Context, req *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
+	var res atollv1.GetConfigResponse
+	if err := c.client.CallUnary(ctx, clusterServiceGetConfigSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+	var res atollv1.SetConfigResponse
+	if err := c.client.CallUnary(ctx, clusterServiceSetConfigSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) Diagnose(ctx context.Context, req *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
+	var res atollv1.DiagnoseResponse
+	if err := c.client.CallUnary(ctx, clusterServiceDiagnoseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) CreateToken(ctx context.Context, req *atollv1.CreateTokenRequest) (*atollv1.CreateTokenResponse, error) {
+	var res atollv1.CreateTokenResponse
+	if err := c.client.CallUnary(ctx, clusterServiceCreateTokenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) Join(ctx context.Context, req *atollv1.JoinRequest) (*atollv1.JoinResponse, error) {
+	var res atollv1.JoinResponse
+	if err := c.client.CallUnary(ctx, clusterServiceJoinSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ParseQuantity(ctx context.Context, req *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
+	var res atollv1.ParseQuantityResponse
+	if err := c.client.CallUnary(ctx, clusterServiceParseQuantitySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
+	var res atollv1.FinalizeUpgradeResponse
+	if err := c.client.CallUnary(ctx, clusterServiceFinalizeUpgradeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ResumeDeletion(ctx context.Context, req *atollv1.ResumeDeletionRequest) (*atollv1.ResumeDeletionResponse, error) {
+	var res atollv1.ResumeDeletionResponse
+	if err := c.client.CallUnary(ctx, clusterServiceResumeDeletionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type clusterServiceHandler struct{ svc ClusterServiceHandler }
+
+func (h clusterServiceHandler) getStatus(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetStatusRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetStatus(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) listNodes(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListNodesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListNodes(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) setNode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetNodeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetNode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) listLosses(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListLossesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListLosses(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) adoptSegments(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AdoptSegmentsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AdoptSegments(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) discardSegments(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DiscardSegmentsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DiscardSegments(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) addDisk(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AddDiskRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AddDisk(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) listReplacementWarnings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListReplacementWarningsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListReplacementWarnings(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) getConfig(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetConfigRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetConfig(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) setConfig(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetConfigRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetConfig(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) diagnose(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DiagnoseRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Diagnose(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) createToken(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateTokenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateToken(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) join(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.JoinRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Join(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) parseQuantity(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ParseQuantityRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ParseQuantity(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) finalizeUpgrade(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.FinalizeUpgradeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.FinalizeUpgrade(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) resumeDeletion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ResumeDeletionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResumeDeletion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	hostServiceDrainHostSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("HostService").Methods().ByName("DrainHost"),
+			Procedure:  HostServiceDrainHostProcedure,
+		}
+	})
+	hostServiceStartMaintenanceSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("HostService").Methods().ByName("StartMaintenance"),
+			Procedure:  HostServiceStartMaintenanceProcedure,
+		}
+	})
+	hostServiceEndMaintenanceSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("HostService").Methods().ByName("EndMaintenance"),
+			Procedure:  HostServiceEndMaintenanceProcedure,
+		}
+	})
+	hostServiceHandOverMediaSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("HostService").Methods().ByName("HandOverMedia"),
+			Procedure:  HostServiceHandOverMediaProcedure,
+		}
+	})
+)
 
 // HostServiceClient is a client for the atoll.v1.HostService service.
 type HostServiceClient interface {
@@ -1095,86 +1106,10 @@ type HostServiceClient interface {
 	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
 }
 
-// NewHostServiceClient constructs a client for the atoll.v1.HostService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) HostServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
-	return &hostServiceClient{
-		drainHost: connect.NewClient[atollv1.DrainHostRequest, atollv1.DrainHostResponse](
-			httpClient,
-			baseURL+HostServiceDrainHostProcedure,
-			connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
-			connect.WithClientOptions(opts...),
-		),
-		startMaintenance: connect.NewClient[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse](
-			httpClient,
-			baseURL+HostServiceStartMaintenanceProcedure,
-			connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
-			connect.WithClientOptions(opts...),
-		),
-		endMaintenance: connect.NewClient[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse](
-			httpClient,
-			baseURL+HostServiceEndMaintenanceProcedure,
-			connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
-			connect.WithClientOptions(opts...),
-		),
-		handOverMedia: connect.NewClient[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse](
-			httpClient,
-			baseURL+HostServiceHandOverMediaProcedure,
-			connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// hostServiceClient implements HostServiceClient.
-type hostServiceClient struct {
-	drainHost        *connect.Client[atollv1.DrainHostRequest, atollv1.DrainHostResponse]
-	startMaintenance *connect.Client[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse]
-	endMaintenance   *connect.Client[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse]
-	handOverMedia    *connect.Client[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse]
-}
-
-// DrainHost calls atoll.v1.HostService.DrainHost.
-func (c *hostServiceClient) DrainHost(ctx context.Context, req *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
-	response, err := c.drainHost.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// StartMaintenance calls atoll.v1.HostService.StartMaintenance.
-func (c *hostServiceClient) StartMaintenance(ctx context.Context, req *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
-	response, err := c.startMaintenance.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// EndMaintenance calls atoll.v1.HostService.EndMaintenance.
-func (c *hostServiceClient) EndMaintenance(ctx context.Context, req *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
-	response, err := c.endMaintenance.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// HandOverMedia calls atoll.v1.HostService.HandOverMedia.
-func (c *hostServiceClient) HandOverMedia(ctx context.Context, req *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
-	response, err := c.handOverMedia.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewHostServiceClient constructs a client for the atoll.v1.HostService service. Multiple service
+// clients may share a single connect.Client.
+func NewHostServiceClient(client *connect.Client) HostServiceClient {
+	return &hostServiceClient{client: client}
 }
 
 // HostServiceHandler is an implementation of the atoll.v1.HostService service.
@@ -1191,71 +1126,229 @@ type HostServiceHandler interface {
 	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
 }
 
-// NewHostServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
-	hostServiceDrainHostHandler := connect.NewUnaryHandlerSimple(
-		HostServiceDrainHostProcedure,
-		svc.DrainHost,
-		connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
-		connect.WithHandlerOptions(opts...),
+// RegisterHostServiceHandler registers svc as the atoll.v1.HostService implementation on server.
+func RegisterHostServiceHandler(server *connect.Server, svc HostServiceHandler) {
+	adapter := hostServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: hostServiceDrainHostSpec(), Handler: adapter.drainHost},
+		connect.Method{Spec: hostServiceStartMaintenanceSpec(), Handler: adapter.startMaintenance},
+		connect.Method{Spec: hostServiceEndMaintenanceSpec(), Handler: adapter.endMaintenance},
+		connect.Method{Spec: hostServiceHandOverMediaSpec(), Handler: adapter.handOverMedia},
 	)
-	hostServiceStartMaintenanceHandler := connect.NewUnaryHandlerSimple(
-		HostServiceStartMaintenanceProcedure,
-		svc.StartMaintenance,
-		connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
-		connect.WithHandlerOptions(opts...),
-	)
-	hostServiceEndMaintenanceHandler := connect.NewUnaryHandlerSimple(
-		HostServiceEndMaintenanceProcedure,
-		svc.EndMaintenance,
-		connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
-		connect.WithHandlerOptions(opts...),
-	)
-	hostServiceHandOverMediaHandler := connect.NewUnaryHandlerSimple(
-		HostServiceHandOverMediaProcedure,
-		svc.HandOverMedia,
-		connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.HostService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case HostServiceDrainHostProcedure:
-			hostServiceDrainHostHandler.ServeHTTP(w, r)
-		case HostServiceStartMaintenanceProcedure:
-			hostServiceStartMaintenanceHandler.ServeHTTP(w, r)
-		case HostServiceEndMaintenanceProcedure:
-			hostServiceEndMaintenanceHandler.ServeHTTP(w, r)
-		case HostServiceHandOverMediaProcedure:
-			hostServiceHandOverMediaHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedHostServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedHostServiceHandler struct{}
 
 func (UnimplementedHostServiceHandler) DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.DrainHost is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.HostService.DrainHost is not implemented")
 }
 
 func (UnimplementedHostServiceHandler) StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.StartMaintenance is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.HostService.StartMaintenance is not implemented")
 }
 
 func (UnimplementedHostServiceHandler) EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.EndMaintenance is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.HostService.EndMaintenance is not implemented")
 }
 
 func (UnimplementedHostServiceHandler) HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.HandOverMedia is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.HostService.HandOverMedia is not implemented")
 }
+
+type hostServiceClient struct {
+	client *connect.Client
+}
+
+func (c *hostServiceClient) DrainHost(ctx context.Context, req *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
+	var res atollv1.DrainHostResponse
+	if err := c.client.CallUnary(ctx, hostServiceDrainHostSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *hostServiceClient) StartMaintenance(ctx context.Context, req *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
+	var res atollv1.StartMaintenanceResponse
+	if err := c.client.CallUnary(ctx, hostServiceStartMaintenanceSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *hostServiceClient) EndMaintenance(ctx context.Context, req *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
+	var res atollv1.EndMaintenanceResponse
+	if err := c.client.CallUnary(ctx, hostServiceEndMaintenanceSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *hostServiceClient) HandOverMedia(ctx context.Context, req *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
+	var res atollv1.HandOverMediaResponse
+	if err := c.client.CallUnary(ctx, hostServiceHandOverMediaSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type hostServiceHandler struct{ svc HostServiceHandler }
+
+func (h hostServiceHandler) drainHost(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DrainHostRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DrainHost(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h hostServiceHandler) startMaintenance(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.StartMaintenanceRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.StartMaintenance(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h hostServiceHandler) endMaintenance(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.EndMaintenanceRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.EndMaintenance(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h hostServiceHandler) handOverMedia(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.HandOverMediaRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.HandOverMedia(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	memberServiceListControllersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ListControllers"),
+			Procedure:  MemberServiceListControllersProcedure,
+		}
+	})
+	memberServiceAddControllerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("AddController"),
+			Procedure:  MemberServiceAddControllerProcedure,
+		}
+	})
+	memberServiceRemoveControllerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("RemoveController"),
+			Procedure:  MemberServiceRemoveControllerProcedure,
+		}
+	})
+	memberServiceTakeOfficeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("TakeOffice"),
+			Procedure:  MemberServiceTakeOfficeProcedure,
+		}
+	})
+	memberServiceLeaveOfficeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("LeaveOffice"),
+			Procedure:  MemberServiceLeaveOfficeProcedure,
+		}
+	})
+	memberServiceRenewCertificateSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("RenewCertificate"),
+			Procedure:  MemberServiceRenewCertificateProcedure,
+		}
+	})
+	memberServiceListCertificatesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ListCertificates"),
+			Procedure:  MemberServiceListCertificatesProcedure,
+		}
+	})
+	memberServiceRevokeCertificateSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("RevokeCertificate"),
+			Procedure:  MemberServiceRevokeCertificateProcedure,
+		}
+	})
+	memberServiceReplaceAuthoritySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ReplaceAuthority"),
+			Procedure:  MemberServiceReplaceAuthorityProcedure,
+		}
+	})
+	memberServiceShareAuthoritySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ShareAuthority"),
+			Procedure:  MemberServiceShareAuthorityProcedure,
+		}
+	})
+	memberServiceListTokensSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ListTokens"),
+			Procedure:  MemberServiceListTokensProcedure,
+		}
+	})
+	memberServiceRevokeTokenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("RevokeToken"),
+			Procedure:  MemberServiceRevokeTokenProcedure,
+		}
+	})
+	memberServiceBackupClusterSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("BackupCluster"),
+			Procedure:  MemberServiceBackupClusterProcedure,
+		}
+	})
+	memberServiceListEventsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("ListEvents"),
+			Procedure:  MemberServiceListEventsProcedure,
+		}
+	})
+	memberServiceGetLoadSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MemberService").Methods().ByName("GetLoad"),
+			Procedure:  MemberServiceGetLoadProcedure,
+		}
+	})
+)
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.
 type MemberServiceClient interface {
@@ -1286,262 +1379,59 @@ type MemberServiceClient interface {
 	// RevokeToken revokes an unused join token.
 	RevokeToken(context.Context, *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error)
 	// BackupCluster sends the cluster's metadata as one file.
-	BackupCluster(context.Context, *atollv1.BackupClusterRequest) (*connect.ServerStreamForClient[atollv1.BackupClusterResponse], error)
+	BackupCluster(context.Context, *atollv1.BackupClusterRequest) (MemberServiceBackupClusterClientStream, error)
 	// ListEvents streams events, oldest first. With follow it keeps streaming, and the
 	// first event is empty.
-	ListEvents(context.Context, *atollv1.ListEventsRequest) (*connect.ServerStreamForClient[atollv1.Event], error)
+	ListEvents(context.Context, *atollv1.ListEventsRequest) (MemberServiceListEventsClientStream, error)
 	// GetLoad returns the I/O counters of media and nodes.
 	GetLoad(context.Context, *atollv1.GetLoadRequest) (*atollv1.GetLoadResponse, error)
 }
 
-// NewMemberServiceClient constructs a client for the atoll.v1.MemberService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewMemberServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) MemberServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	memberServiceMethods := atollv1.File_atoll_proto.Services().ByName("MemberService").Methods()
-	return &memberServiceClient{
-		listControllers: connect.NewClient[atollv1.ListControllersRequest, atollv1.ListControllersResponse](
-			httpClient,
-			baseURL+MemberServiceListControllersProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ListControllers")),
-			connect.WithClientOptions(opts...),
-		),
-		addController: connect.NewClient[atollv1.AddControllerRequest, atollv1.ListControllersResponse](
-			httpClient,
-			baseURL+MemberServiceAddControllerProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("AddController")),
-			connect.WithClientOptions(opts...),
-		),
-		removeController: connect.NewClient[atollv1.RemoveControllerRequest, atollv1.ListControllersResponse](
-			httpClient,
-			baseURL+MemberServiceRemoveControllerProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("RemoveController")),
-			connect.WithClientOptions(opts...),
-		),
-		takeOffice: connect.NewClient[atollv1.TakeOfficeRequest, atollv1.TakeOfficeResponse](
-			httpClient,
-			baseURL+MemberServiceTakeOfficeProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("TakeOffice")),
-			connect.WithClientOptions(opts...),
-		),
-		leaveOffice: connect.NewClient[atollv1.LeaveOfficeRequest, atollv1.LeaveOfficeResponse](
-			httpClient,
-			baseURL+MemberServiceLeaveOfficeProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("LeaveOffice")),
-			connect.WithClientOptions(opts...),
-		),
-		renewCertificate: connect.NewClient[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse](
-			httpClient,
-			baseURL+MemberServiceRenewCertificateProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("RenewCertificate")),
-			connect.WithClientOptions(opts...),
-		),
-		listCertificates: connect.NewClient[atollv1.ListCertificatesRequest, atollv1.ListCertificatesResponse](
-			httpClient,
-			baseURL+MemberServiceListCertificatesProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ListCertificates")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeCertificate: connect.NewClient[atollv1.RevokeCertificateRequest, atollv1.Certificate](
-			httpClient,
-			baseURL+MemberServiceRevokeCertificateProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("RevokeCertificate")),
-			connect.WithClientOptions(opts...),
-		),
-		replaceAuthority: connect.NewClient[atollv1.ReplaceAuthorityRequest, atollv1.ListCertificatesResponse](
-			httpClient,
-			baseURL+MemberServiceReplaceAuthorityProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ReplaceAuthority")),
-			connect.WithClientOptions(opts...),
-		),
-		shareAuthority: connect.NewClient[atollv1.ShareAuthorityRequest, atollv1.ShareAuthorityResponse](
-			httpClient,
-			baseURL+MemberServiceShareAuthorityProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ShareAuthority")),
-			connect.WithClientOptions(opts...),
-		),
-		listTokens: connect.NewClient[atollv1.ListTokensRequest, atollv1.ListTokensResponse](
-			httpClient,
-			baseURL+MemberServiceListTokensProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ListTokens")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeToken: connect.NewClient[atollv1.RevokeTokenRequest, atollv1.RevokeTokenResponse](
-			httpClient,
-			baseURL+MemberServiceRevokeTokenProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("RevokeToken")),
-			connect.WithClientOptions(opts...),
-		),
-		backupCluster: connect.NewClient[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse](
-			httpClient,
-			baseURL+MemberServiceBackupClusterProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("BackupCluster")),
-			connect.WithClientOptions(opts...),
-		),
-		listEvents: connect.NewClient[atollv1.ListEventsRequest, atollv1.Event](
-			httpClient,
-			baseURL+MemberServiceListEventsProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("ListEvents")),
-			connect.WithClientOptions(opts...),
-		),
-		getLoad: connect.NewClient[atollv1.GetLoadRequest, atollv1.GetLoadResponse](
-			httpClient,
-			baseURL+MemberServiceGetLoadProcedure,
-			connect.WithSchema(memberServiceMethods.ByName("GetLoad")),
-			connect.WithClientOptions(opts...),
-		),
+// NewMemberServiceClient constructs a client for the atoll.v1.MemberService service. Multiple
+// service clients may share a single connect.Client.
+func NewMemberServiceClient(client *connect.Client) MemberServiceClient {
+	return &memberServiceClient{client: client}
+}
+
+// MemberServiceBackupClusterClientStream is the client stream for the MemberService's BackupCluster
+// RPC.
+type MemberServiceBackupClusterClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s MemberServiceBackupClusterClientStream) Receive() (*atollv1.BackupClusterResponse, error) {
+	var res atollv1.BackupClusterResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
 	}
+	return &res, nil
 }
 
-// memberServiceClient implements MemberServiceClient.
-type memberServiceClient struct {
-	listControllers   *connect.Client[atollv1.ListControllersRequest, atollv1.ListControllersResponse]
-	addController     *connect.Client[atollv1.AddControllerRequest, atollv1.ListControllersResponse]
-	removeController  *connect.Client[atollv1.RemoveControllerRequest, atollv1.ListControllersResponse]
-	takeOffice        *connect.Client[atollv1.TakeOfficeRequest, atollv1.TakeOfficeResponse]
-	leaveOffice       *connect.Client[atollv1.LeaveOfficeRequest, atollv1.LeaveOfficeResponse]
-	renewCertificate  *connect.Client[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse]
-	listCertificates  *connect.Client[atollv1.ListCertificatesRequest, atollv1.ListCertificatesResponse]
-	revokeCertificate *connect.Client[atollv1.RevokeCertificateRequest, atollv1.Certificate]
-	replaceAuthority  *connect.Client[atollv1.ReplaceAuthorityRequest, atollv1.ListCertificatesResponse]
-	shareAuthority    *connect.Client[atollv1.ShareAuthorityRequest, atollv1.ShareAuthorityResponse]
-	listTokens        *connect.Client[atollv1.ListTokensRequest, atollv1.ListTokensResponse]
-	revokeToken       *connect.Client[atollv1.RevokeTokenRequest, atollv1.RevokeTokenResponse]
-	backupCluster     *connect.Client[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse]
-	listEvents        *connect.Client[atollv1.ListEventsRequest, atollv1.Event]
-	getLoad           *connect.Client[atollv1.GetLoadRequest, atollv1.GetLoadResponse]
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s MemberServiceBackupClusterClientStream) Close() error {
+	return s.stream.Close()
 }
 
-// ListControllers calls atoll.v1.MemberService.ListControllers.
-func (c *memberServiceClient) ListControllers(ctx context.Context, req *atollv1.ListControllersRequest) (*atollv1.ListControllersResponse, error) {
-	response, err := c.listControllers.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
+// MemberServiceListEventsClientStream is the client stream for the MemberService's ListEvents RPC.
+type MemberServiceListEventsClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s MemberServiceListEventsClientStream) Receive() (*atollv1.Event, error) {
+	var res atollv1.Event
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
 	}
-	return nil, err
+	return &res, nil
 }
 
-// AddController calls atoll.v1.MemberService.AddController.
-func (c *memberServiceClient) AddController(ctx context.Context, req *atollv1.AddControllerRequest) (*atollv1.ListControllersResponse, error) {
-	response, err := c.addController.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveController calls atoll.v1.MemberService.RemoveController.
-func (c *memberServiceClient) RemoveController(ctx context.Context, req *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
-	response, err := c.removeController.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// TakeOffice calls atoll.v1.MemberService.TakeOffice.
-func (c *memberServiceClient) TakeOffice(ctx context.Context, req *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error) {
-	response, err := c.takeOffice.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// LeaveOffice calls atoll.v1.MemberService.LeaveOffice.
-func (c *memberServiceClient) LeaveOffice(ctx context.Context, req *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error) {
-	response, err := c.leaveOffice.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RenewCertificate calls atoll.v1.MemberService.RenewCertificate.
-func (c *memberServiceClient) RenewCertificate(ctx context.Context, req *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error) {
-	response, err := c.renewCertificate.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListCertificates calls atoll.v1.MemberService.ListCertificates.
-func (c *memberServiceClient) ListCertificates(ctx context.Context, req *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error) {
-	response, err := c.listCertificates.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RevokeCertificate calls atoll.v1.MemberService.RevokeCertificate.
-func (c *memberServiceClient) RevokeCertificate(ctx context.Context, req *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error) {
-	response, err := c.revokeCertificate.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ReplaceAuthority calls atoll.v1.MemberService.ReplaceAuthority.
-func (c *memberServiceClient) ReplaceAuthority(ctx context.Context, req *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error) {
-	response, err := c.replaceAuthority.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ShareAuthority calls atoll.v1.MemberService.ShareAuthority.
-func (c *memberServiceClient) ShareAuthority(ctx context.Context, req *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error) {
-	response, err := c.shareAuthority.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListTokens calls atoll.v1.MemberService.ListTokens.
-func (c *memberServiceClient) ListTokens(ctx context.Context, req *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error) {
-	response, err := c.listTokens.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RevokeToken calls atoll.v1.MemberService.RevokeToken.
-func (c *memberServiceClient) RevokeToken(ctx context.Context, req *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error) {
-	response, err := c.revokeToken.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// BackupCluster calls atoll.v1.MemberService.BackupCluster.
-func (c *memberServiceClient) BackupCluster(ctx context.Context, req *atollv1.BackupClusterRequest) (*connect.ServerStreamForClient[atollv1.BackupClusterResponse], error) {
-	return c.backupCluster.CallServerStream(ctx, connect.NewRequest(req))
-}
-
-// ListEvents calls atoll.v1.MemberService.ListEvents.
-func (c *memberServiceClient) ListEvents(ctx context.Context, req *atollv1.ListEventsRequest) (*connect.ServerStreamForClient[atollv1.Event], error) {
-	return c.listEvents.CallServerStream(ctx, connect.NewRequest(req))
-}
-
-// GetLoad calls atoll.v1.MemberService.GetLoad.
-func (c *memberServiceClient) GetLoad(ctx context.Context, req *atollv1.GetLoadRequest) (*atollv1.GetLoadResponse, error) {
-	response, err := c.getLoad.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s MemberServiceListEventsClientStream) Close() error {
+	return s.stream.Close()
 }
 
 // MemberServiceHandler is an implementation of the atoll.v1.MemberService service.
@@ -1573,211 +1463,571 @@ type MemberServiceHandler interface {
 	// RevokeToken revokes an unused join token.
 	RevokeToken(context.Context, *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error)
 	// BackupCluster sends the cluster's metadata as one file.
-	BackupCluster(context.Context, *atollv1.BackupClusterRequest, *connect.ServerStream[atollv1.BackupClusterResponse]) error
+	BackupCluster(context.Context, *atollv1.BackupClusterRequest, MemberServiceBackupClusterServerStream) error
 	// ListEvents streams events, oldest first. With follow it keeps streaming, and the
 	// first event is empty.
-	ListEvents(context.Context, *atollv1.ListEventsRequest, *connect.ServerStream[atollv1.Event]) error
+	ListEvents(context.Context, *atollv1.ListEventsRequest, MemberServiceListEventsServerStream) error
 	// GetLoad returns the I/O counters of media and nodes.
 	GetLoad(context.Context, *atollv1.GetLoadRequest) (*atollv1.GetLoadResponse, error)
 }
 
-// NewMemberServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewMemberServiceHandler(svc MemberServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	memberServiceMethods := atollv1.File_atoll_proto.Services().ByName("MemberService").Methods()
-	memberServiceListControllersHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceListControllersProcedure,
-		svc.ListControllers,
-		connect.WithSchema(memberServiceMethods.ByName("ListControllers")),
-		connect.WithHandlerOptions(opts...),
+// RegisterMemberServiceHandler registers svc as the atoll.v1.MemberService implementation on
+// server.
+func RegisterMemberServiceHandler(server *connect.Server, svc MemberServiceHandler) {
+	adapter := memberServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: memberServiceListControllersSpec(), Handler: adapter.listControllers},
+		connect.Method{Spec: memberServiceAddControllerSpec(), Handler: adapter.addController},
+		connect.Method{Spec: memberServiceRemoveControllerSpec(), Handler: adapter.removeController},
+		connect.Method{Spec: memberServiceTakeOfficeSpec(), Handler: adapter.takeOffice},
+		connect.Method{Spec: memberServiceLeaveOfficeSpec(), Handler: adapter.leaveOffice},
+		connect.Method{Spec: memberServiceRenewCertificateSpec(), Handler: adapter.renewCertificate},
+		connect.Method{Spec: memberServiceListCertificatesSpec(), Handler: adapter.listCertificates},
+		connect.Method{Spec: memberServiceRevokeCertificateSpec(), Handler: adapter.revokeCertificate},
+		connect.Method{Spec: memberServiceReplaceAuthoritySpec(), Handler: adapter.replaceAuthority},
+		connect.Method{Spec: memberServiceShareAuthoritySpec(), Handler: adapter.shareAuthority},
+		connect.Method{Spec: memberServiceListTokensSpec(), Handler: adapter.listTokens},
+		connect.Method{Spec: memberServiceRevokeTokenSpec(), Handler: adapter.revokeToken},
+		connect.Method{Spec: memberServiceBackupClusterSpec(), Handler: adapter.backupCluster},
+		connect.Method{Spec: memberServiceListEventsSpec(), Handler: adapter.listEvents},
+		connect.Method{Spec: memberServiceGetLoadSpec(), Handler: adapter.getLoad},
 	)
-	memberServiceAddControllerHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceAddControllerProcedure,
-		svc.AddController,
-		connect.WithSchema(memberServiceMethods.ByName("AddController")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceRemoveControllerHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceRemoveControllerProcedure,
-		svc.RemoveController,
-		connect.WithSchema(memberServiceMethods.ByName("RemoveController")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceTakeOfficeHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceTakeOfficeProcedure,
-		svc.TakeOffice,
-		connect.WithSchema(memberServiceMethods.ByName("TakeOffice")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceLeaveOfficeHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceLeaveOfficeProcedure,
-		svc.LeaveOffice,
-		connect.WithSchema(memberServiceMethods.ByName("LeaveOffice")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceRenewCertificateHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceRenewCertificateProcedure,
-		svc.RenewCertificate,
-		connect.WithSchema(memberServiceMethods.ByName("RenewCertificate")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceListCertificatesHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceListCertificatesProcedure,
-		svc.ListCertificates,
-		connect.WithSchema(memberServiceMethods.ByName("ListCertificates")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceRevokeCertificateHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceRevokeCertificateProcedure,
-		svc.RevokeCertificate,
-		connect.WithSchema(memberServiceMethods.ByName("RevokeCertificate")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceReplaceAuthorityHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceReplaceAuthorityProcedure,
-		svc.ReplaceAuthority,
-		connect.WithSchema(memberServiceMethods.ByName("ReplaceAuthority")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceShareAuthorityHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceShareAuthorityProcedure,
-		svc.ShareAuthority,
-		connect.WithSchema(memberServiceMethods.ByName("ShareAuthority")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceListTokensHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceListTokensProcedure,
-		svc.ListTokens,
-		connect.WithSchema(memberServiceMethods.ByName("ListTokens")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceRevokeTokenHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceRevokeTokenProcedure,
-		svc.RevokeToken,
-		connect.WithSchema(memberServiceMethods.ByName("RevokeToken")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceBackupClusterHandler := connect.NewServerStreamHandlerSimple(
-		MemberServiceBackupClusterProcedure,
-		svc.BackupCluster,
-		connect.WithSchema(memberServiceMethods.ByName("BackupCluster")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceListEventsHandler := connect.NewServerStreamHandlerSimple(
-		MemberServiceListEventsProcedure,
-		svc.ListEvents,
-		connect.WithSchema(memberServiceMethods.ByName("ListEvents")),
-		connect.WithHandlerOptions(opts...),
-	)
-	memberServiceGetLoadHandler := connect.NewUnaryHandlerSimple(
-		MemberServiceGetLoadProcedure,
-		svc.GetLoad,
-		connect.WithSchema(memberServiceMethods.ByName("GetLoad")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.MemberService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case MemberServiceListControllersProcedure:
-			memberServiceListControllersHandler.ServeHTTP(w, r)
-		case MemberServiceAddControllerProcedure:
-			memberServiceAddControllerHandler.ServeHTTP(w, r)
-		case MemberServiceRemoveControllerProcedure:
-			memberServiceRemoveControllerHandler.ServeHTTP(w, r)
-		case MemberServiceTakeOfficeProcedure:
-			memberServiceTakeOfficeHandler.ServeHTTP(w, r)
-		case MemberServiceLeaveOfficeProcedure:
-			memberServiceLeaveOfficeHandler.ServeHTTP(w, r)
-		case MemberServiceRenewCertificateProcedure:
-			memberServiceRenewCertificateHandler.ServeHTTP(w, r)
-		case MemberServiceListCertificatesProcedure:
-			memberServiceListCertificatesHandler.ServeHTTP(w, r)
-		case MemberServiceRevokeCertificateProcedure:
-			memberServiceRevokeCertificateHandler.ServeHTTP(w, r)
-		case MemberServiceReplaceAuthorityProcedure:
-			memberServiceReplaceAuthorityHandler.ServeHTTP(w, r)
-		case MemberServiceShareAuthorityProcedure:
-			memberServiceShareAuthorityHandler.ServeHTTP(w, r)
-		case MemberServiceListTokensProcedure:
-			memberServiceListTokensHandler.ServeHTTP(w, r)
-		case MemberServiceRevokeTokenProcedure:
-			memberServiceRevokeTokenHandler.ServeHTTP(w, r)
-		case MemberServiceBackupClusterProcedure:
-			memberServiceBackupClusterHandler.ServeHTTP(w, r)
-		case MemberServiceListEventsProcedure:
-			memberServiceListEventsHandler.ServeHTTP(w, r)
-		case MemberServiceGetLoadProcedure:
-			memberServiceGetLoadHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
+}
+
+// MemberServiceBackupClusterServerStream is the server stream for the MemberService's BackupCluster
+// RPC.
+type MemberServiceBackupClusterServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s MemberServiceBackupClusterServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s MemberServiceBackupClusterServerStream) Send(res *atollv1.BackupClusterResponse) error {
+	return s.stream.Send(res)
+}
+
+// MemberServiceListEventsServerStream is the server stream for the MemberService's ListEvents RPC.
+type MemberServiceListEventsServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s MemberServiceListEventsServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s MemberServiceListEventsServerStream) Send(res *atollv1.Event) error {
+	return s.stream.Send(res)
 }
 
 // UnimplementedMemberServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedMemberServiceHandler struct{}
 
 func (UnimplementedMemberServiceHandler) ListControllers(context.Context, *atollv1.ListControllersRequest) (*atollv1.ListControllersResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListControllers is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ListControllers is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) AddController(context.Context, *atollv1.AddControllerRequest) (*atollv1.ListControllersResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.AddController is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.AddController is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) RemoveController(context.Context, *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RemoveController is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.RemoveController is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) TakeOffice(context.Context, *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.TakeOffice is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.TakeOffice is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) LeaveOffice(context.Context, *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.LeaveOffice is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.LeaveOffice is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) RenewCertificate(context.Context, *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RenewCertificate is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.RenewCertificate is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) ListCertificates(context.Context, *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListCertificates is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ListCertificates is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) RevokeCertificate(context.Context, *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RevokeCertificate is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.RevokeCertificate is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) ReplaceAuthority(context.Context, *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ReplaceAuthority is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ReplaceAuthority is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) ShareAuthority(context.Context, *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ShareAuthority is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ShareAuthority is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) ListTokens(context.Context, *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListTokens is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ListTokens is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) RevokeToken(context.Context, *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RevokeToken is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.RevokeToken is not implemented")
 }
 
-func (UnimplementedMemberServiceHandler) BackupCluster(context.Context, *atollv1.BackupClusterRequest, *connect.ServerStream[atollv1.BackupClusterResponse]) error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.BackupCluster is not implemented"))
+func (UnimplementedMemberServiceHandler) BackupCluster(context.Context, *atollv1.BackupClusterRequest, MemberServiceBackupClusterServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.BackupCluster is not implemented")
 }
 
-func (UnimplementedMemberServiceHandler) ListEvents(context.Context, *atollv1.ListEventsRequest, *connect.ServerStream[atollv1.Event]) error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListEvents is not implemented"))
+func (UnimplementedMemberServiceHandler) ListEvents(context.Context, *atollv1.ListEventsRequest, MemberServiceListEventsServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.ListEvents is not implemented")
 }
 
 func (UnimplementedMemberServiceHandler) GetLoad(context.Context, *atollv1.GetLoadRequest) (*atollv1.GetLoadResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.GetLoad is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MemberService.GetLoad is not implemented")
 }
+
+type memberServiceClient struct {
+	client *connect.Client
+}
+
+func (c *memberServiceClient) ListControllers(ctx context.Context, req *atollv1.ListControllersRequest) (*atollv1.ListControllersResponse, error) {
+	var res atollv1.ListControllersResponse
+	if err := c.client.CallUnary(ctx, memberServiceListControllersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) AddController(ctx context.Context, req *atollv1.AddControllerRequest) (*atollv1.ListControllersResponse, error) {
+	var res atollv1.ListControllersResponse
+	if err := c.client.CallUnary(ctx, memberServiceAddControllerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) RemoveController(ctx context.Context, req *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
+	var res atollv1.ListControllersResponse
+	if err := c.client.CallUnary(ctx, memberServiceRemoveControllerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) TakeOffice(ctx context.Context, req *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error) {
+	var res atollv1.TakeOfficeResponse
+	if err := c.client.CallUnary(ctx, memberServiceTakeOfficeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) LeaveOffice(ctx context.Context, req *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error) {
+	var res atollv1.LeaveOfficeResponse
+	if err := c.client.CallUnary(ctx, memberServiceLeaveOfficeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) RenewCertificate(ctx context.Context, req *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error) {
+	var res atollv1.RenewCertificateResponse
+	if err := c.client.CallUnary(ctx, memberServiceRenewCertificateSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) ListCertificates(ctx context.Context, req *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error) {
+	var res atollv1.ListCertificatesResponse
+	if err := c.client.CallUnary(ctx, memberServiceListCertificatesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) RevokeCertificate(ctx context.Context, req *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error) {
+	var res atollv1.Certificate
+	if err := c.client.CallUnary(ctx, memberServiceRevokeCertificateSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) ReplaceAuthority(ctx context.Context, req *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error) {
+	var res atollv1.ListCertificatesResponse
+	if err := c.client.CallUnary(ctx, memberServiceReplaceAuthoritySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) ShareAuthority(ctx context.Context, req *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error) {
+	var res atollv1.ShareAuthorityResponse
+	if err := c.client.CallUnary(ctx, memberServiceShareAuthoritySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) ListTokens(ctx context.Context, req *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error) {
+	var res atollv1.ListTokensResponse
+	if err := c.client.CallUnary(ctx, memberServiceListTokensSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) RevokeToken(ctx context.Context, req *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error) {
+	var res atollv1.RevokeTokenResponse
+	if err := c.client.CallUnary(ctx, memberServiceRevokeTokenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *memberServiceClient) BackupCluster(ctx context.Context, req *atollv1.BackupClusterRequest) (MemberServiceBackupClusterClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, memberServiceBackupClusterSpec(), req)
+	if err != nil {
+		return MemberServiceBackupClusterClientStream{}, err
+	}
+	return MemberServiceBackupClusterClientStream{stream: stream}, nil
+}
+
+func (c *memberServiceClient) ListEvents(ctx context.Context, req *atollv1.ListEventsRequest) (MemberServiceListEventsClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, memberServiceListEventsSpec(), req)
+	if err != nil {
+		return MemberServiceListEventsClientStream{}, err
+	}
+	return MemberServiceListEventsClientStream{stream: stream}, nil
+}
+
+func (c *memberServiceClient) GetLoad(ctx context.Context, req *atollv1.GetLoadRequest) (*atollv1.GetLoadResponse, error) {
+	var res atollv1.GetLoadResponse
+	if err := c.client.CallUnary(ctx, memberServiceGetLoadSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type memberServiceHandler struct{ svc MemberServiceHandler }
+
+func (h memberServiceHandler) listControllers(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListControllersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListControllers(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) addController(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AddControllerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AddController(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) removeController(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveControllerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveController(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) takeOffice(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.TakeOfficeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.TakeOffice(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) leaveOffice(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.LeaveOfficeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.LeaveOffice(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) renewCertificate(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RenewCertificateRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RenewCertificate(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) listCertificates(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListCertificatesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListCertificates(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) revokeCertificate(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RevokeCertificateRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RevokeCertificate(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) replaceAuthority(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ReplaceAuthorityRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReplaceAuthority(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) shareAuthority(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ShareAuthorityRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ShareAuthority(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) listTokens(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListTokensRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTokens(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) revokeToken(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RevokeTokenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RevokeToken(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h memberServiceHandler) backupCluster(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.BackupClusterRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.BackupCluster(ctx, &req, MemberServiceBackupClusterServerStream{stream: stream})
+}
+
+func (h memberServiceHandler) listEvents(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListEventsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.ListEvents(ctx, &req, MemberServiceListEventsServerStream{stream: stream})
+}
+
+func (h memberServiceHandler) getLoad(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetLoadRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetLoad(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	volumeServiceCreateVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("CreateVolume"),
+			Procedure:  VolumeServiceCreateVolumeProcedure,
+		}
+	})
+	volumeServiceListVolumesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("ListVolumes"),
+			Procedure:  VolumeServiceListVolumesProcedure,
+		}
+	})
+	volumeServiceGetVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("GetVolume"),
+			Procedure:  VolumeServiceGetVolumeProcedure,
+		}
+	})
+	volumeServiceCountMediaSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("CountMedia"),
+			Procedure:  VolumeServiceCountMediaProcedure,
+		}
+	})
+	volumeServiceResizeVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("ResizeVolume"),
+			Procedure:  VolumeServiceResizeVolumeProcedure,
+		}
+	})
+	volumeServiceDeleteVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("DeleteVolume"),
+			Procedure:  VolumeServiceDeleteVolumeProcedure,
+		}
+	})
+	volumeServiceCheckVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("CheckVolume"),
+			Procedure:  VolumeServiceCheckVolumeProcedure,
+		}
+	})
+	volumeServiceSetSettingsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("SetSettings"),
+			Procedure:  VolumeServiceSetSettingsProcedure,
+		}
+	})
+	volumeServiceSetRedundancySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("SetRedundancy"),
+			Procedure:  VolumeServiceSetRedundancyProcedure,
+		}
+	})
+	volumeServiceEstimateCompressionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("EstimateCompression"),
+			Procedure:  VolumeServiceEstimateCompressionProcedure,
+		}
+	})
+	volumeServiceRecoverVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("RecoverVolume"),
+			Procedure:  VolumeServiceRecoverVolumeProcedure,
+		}
+	})
+	volumeServiceSalvageVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("SalvageVolume"),
+			Procedure:  VolumeServiceSalvageVolumeProcedure,
+		}
+	})
+	volumeServiceMoveVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("MoveVolume"),
+			Procedure:  VolumeServiceMoveVolumeProcedure,
+		}
+	})
+	volumeServiceAttachVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("AttachVolume"),
+			Procedure:  VolumeServiceAttachVolumeProcedure,
+		}
+	})
+	volumeServiceFenceVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("FenceVolume"),
+			Procedure:  VolumeServiceFenceVolumeProcedure,
+		}
+	})
+	volumeServiceFreezeVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("FreezeVolume"),
+			Procedure:  VolumeServiceFreezeVolumeProcedure,
+		}
+	})
+	volumeServiceThawVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("ThawVolume"),
+			Procedure:  VolumeServiceThawVolumeProcedure,
+		}
+	})
+	volumeServiceWatchFreezeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("WatchFreeze"),
+			Procedure:  VolumeServiceWatchFreezeProcedure,
+		}
+	})
+	volumeServiceLogRecordSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("LogRecord"),
+			Procedure:  VolumeServiceLogRecordProcedure,
+		}
+	})
+	volumeServiceFailWritersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods().ByName("FailWriters"),
+			Procedure:  VolumeServiceFailWritersProcedure,
+		}
+	})
+)
 
 // VolumeServiceClient is a client for the atoll.v1.VolumeService service.
 type VolumeServiceClient interface {
@@ -1835,342 +2085,10 @@ type VolumeServiceClient interface {
 	FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
 }
 
-// NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) VolumeServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	volumeServiceMethods := atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods()
-	return &volumeServiceClient{
-		createVolume: connect.NewClient[atollv1.CreateVolumeRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceCreateVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("CreateVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		listVolumes: connect.NewClient[atollv1.ListVolumesRequest, atollv1.ListVolumesResponse](
-			httpClient,
-			baseURL+VolumeServiceListVolumesProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("ListVolumes")),
-			connect.WithClientOptions(opts...),
-		),
-		getVolume: connect.NewClient[atollv1.GetVolumeRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceGetVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("GetVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		countMedia: connect.NewClient[atollv1.CountMediaRequest, atollv1.CountMediaResponse](
-			httpClient,
-			baseURL+VolumeServiceCountMediaProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("CountMedia")),
-			connect.WithClientOptions(opts...),
-		),
-		resizeVolume: connect.NewClient[atollv1.ResizeVolumeRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceResizeVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("ResizeVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteVolume: connect.NewClient[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceDeleteVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("DeleteVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		checkVolume: connect.NewClient[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceCheckVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("CheckVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		setSettings: connect.NewClient[atollv1.SetSettingsRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceSetSettingsProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("SetSettings")),
-			connect.WithClientOptions(opts...),
-		),
-		setRedundancy: connect.NewClient[atollv1.SetRedundancyRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceSetRedundancyProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("SetRedundancy")),
-			connect.WithClientOptions(opts...),
-		),
-		estimateCompression: connect.NewClient[atollv1.EstimateCompressionRequest, atollv1.EstimateCompressionResponse](
-			httpClient,
-			baseURL+VolumeServiceEstimateCompressionProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("EstimateCompression")),
-			connect.WithClientOptions(opts...),
-		),
-		recoverVolume: connect.NewClient[atollv1.RecoverVolumeRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceRecoverVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		salvageVolume: connect.NewClient[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceSalvageVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("SalvageVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		moveVolume: connect.NewClient[atollv1.MoveVolumeRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VolumeServiceMoveVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		attachVolume: connect.NewClient[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceAttachVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("AttachVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		fenceVolume: connect.NewClient[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceFenceVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		freezeVolume: connect.NewClient[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceFreezeVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("FreezeVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		thawVolume: connect.NewClient[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse](
-			httpClient,
-			baseURL+VolumeServiceThawVolumeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("ThawVolume")),
-			connect.WithClientOptions(opts...),
-		),
-		watchFreeze: connect.NewClient[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse](
-			httpClient,
-			baseURL+VolumeServiceWatchFreezeProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("WatchFreeze")),
-			connect.WithClientOptions(opts...),
-		),
-		logRecord: connect.NewClient[atollv1.LogRecordRequest, atollv1.LogRecordResponse](
-			httpClient,
-			baseURL+VolumeServiceLogRecordProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("LogRecord")),
-			connect.WithClientOptions(opts...),
-		),
-		failWriters: connect.NewClient[atollv1.FailWritersRequest, atollv1.FailWritersResponse](
-			httpClient,
-			baseURL+VolumeServiceFailWritersProcedure,
-			connect.WithSchema(volumeServiceMethods.ByName("FailWriters")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// volumeServiceClient implements VolumeServiceClient.
-type volumeServiceClient struct {
-	createVolume        *connect.Client[atollv1.CreateVolumeRequest, atollv1.Volume]
-	listVolumes         *connect.Client[atollv1.ListVolumesRequest, atollv1.ListVolumesResponse]
-	getVolume           *connect.Client[atollv1.GetVolumeRequest, atollv1.Volume]
-	countMedia          *connect.Client[atollv1.CountMediaRequest, atollv1.CountMediaResponse]
-	resizeVolume        *connect.Client[atollv1.ResizeVolumeRequest, atollv1.Volume]
-	deleteVolume        *connect.Client[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse]
-	checkVolume         *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
-	setSettings         *connect.Client[atollv1.SetSettingsRequest, atollv1.Volume]
-	setRedundancy       *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
-	estimateCompression *connect.Client[atollv1.EstimateCompressionRequest, atollv1.EstimateCompressionResponse]
-	recoverVolume       *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
-	salvageVolume       *connect.Client[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse]
-	moveVolume          *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
-	attachVolume        *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
-	fenceVolume         *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
-	freezeVolume        *connect.Client[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse]
-	thawVolume          *connect.Client[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse]
-	watchFreeze         *connect.Client[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse]
-	logRecord           *connect.Client[atollv1.LogRecordRequest, atollv1.LogRecordResponse]
-	failWriters         *connect.Client[atollv1.FailWritersRequest, atollv1.FailWritersResponse]
-}
-
-// CreateVolume calls atoll.v1.VolumeService.CreateVolume.
-func (c *volumeServiceClient) CreateVolume(ctx context.Context, req *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
-	response, err := c.createVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListVolumes calls atoll.v1.VolumeService.ListVolumes.
-func (c *volumeServiceClient) ListVolumes(ctx context.Context, req *atollv1.ListVolumesRequest) (*atollv1.ListVolumesResponse, error) {
-	response, err := c.listVolumes.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetVolume calls atoll.v1.VolumeService.GetVolume.
-func (c *volumeServiceClient) GetVolume(ctx context.Context, req *atollv1.GetVolumeRequest) (*atollv1.Volume, error) {
-	response, err := c.getVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CountMedia calls atoll.v1.VolumeService.CountMedia.
-func (c *volumeServiceClient) CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error) {
-	response, err := c.countMedia.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ResizeVolume calls atoll.v1.VolumeService.ResizeVolume.
-func (c *volumeServiceClient) ResizeVolume(ctx context.Context, req *atollv1.ResizeVolumeRequest) (*atollv1.Volume, error) {
-	response, err := c.resizeVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// DeleteVolume calls atoll.v1.VolumeService.DeleteVolume.
-func (c *volumeServiceClient) DeleteVolume(ctx context.Context, req *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
-	response, err := c.deleteVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CheckVolume calls atoll.v1.VolumeService.CheckVolume.
-func (c *volumeServiceClient) CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
-	response, err := c.checkVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetSettings calls atoll.v1.VolumeService.SetSettings.
-func (c *volumeServiceClient) SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
-	response, err := c.setSettings.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetRedundancy calls atoll.v1.VolumeService.SetRedundancy.
-func (c *volumeServiceClient) SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
-	response, err := c.setRedundancy.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// EstimateCompression calls atoll.v1.VolumeService.EstimateCompression.
-func (c *volumeServiceClient) EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
-	response, err := c.estimateCompression.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RecoverVolume calls atoll.v1.VolumeService.RecoverVolume.
-func (c *volumeServiceClient) RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
-	response, err := c.recoverVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SalvageVolume calls atoll.v1.VolumeService.SalvageVolume.
-func (c *volumeServiceClient) SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
-	response, err := c.salvageVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// MoveVolume calls atoll.v1.VolumeService.MoveVolume.
-func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
-	response, err := c.moveVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AttachVolume calls atoll.v1.VolumeService.AttachVolume.
-func (c *volumeServiceClient) AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
-	response, err := c.attachVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// FenceVolume calls atoll.v1.VolumeService.FenceVolume.
-func (c *volumeServiceClient) FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
-	response, err := c.fenceVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// FreezeVolume calls atoll.v1.VolumeService.FreezeVolume.
-func (c *volumeServiceClient) FreezeVolume(ctx context.Context, req *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error) {
-	response, err := c.freezeVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ThawVolume calls atoll.v1.VolumeService.ThawVolume.
-func (c *volumeServiceClient) ThawVolume(ctx context.Context, req *atollv1.ThawVolumeRequest) (*atollv1.ThawVolumeResponse, error) {
-	response, err := c.thawVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// WatchFreeze calls atoll.v1.VolumeService.WatchFreeze.
-func (c *volumeServiceClient) WatchFreeze(ctx context.Context, req *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error) {
-	response, err := c.watchFreeze.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// LogRecord calls atoll.v1.VolumeService.LogRecord.
-func (c *volumeServiceClient) LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {
-	response, err := c.logRecord.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// FailWriters calls atoll.v1.VolumeService.FailWriters.
-func (c *volumeServiceClient) FailWriters(ctx context.Context, req *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
-	response, err := c.failWriters.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. Multiple
+// service clients may share a single connect.Client.
+func NewVolumeServiceClient(client *connect.Client) VolumeServiceClient {
+	return &volumeServiceClient{client: client}
 }
 
 // VolumeServiceHandler is an implementation of the atoll.v1.VolumeService service.
@@ -2229,263 +2147,644 @@ type VolumeServiceHandler interface {
 	FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error)
 }
 
-// NewVolumeServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	volumeServiceMethods := atollv1.File_atoll_proto.Services().ByName("VolumeService").Methods()
-	volumeServiceCreateVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceCreateVolumeProcedure,
-		svc.CreateVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("CreateVolume")),
-		connect.WithHandlerOptions(opts...),
+// RegisterVolumeServiceHandler registers svc as the atoll.v1.VolumeService implementation on
+// server.
+func RegisterVolumeServiceHandler(server *connect.Server, svc VolumeServiceHandler) {
+	adapter := volumeServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: volumeServiceCreateVolumeSpec(), Handler: adapter.createVolume},
+		connect.Method{Spec: volumeServiceListVolumesSpec(), Handler: adapter.listVolumes},
+		connect.Method{Spec: volumeServiceGetVolumeSpec(), Handler: adapter.getVolume},
+		connect.Method{Spec: volumeServiceCountMediaSpec(), Handler: adapter.countMedia},
+		connect.Method{Spec: volumeServiceResizeVolumeSpec(), Handler: adapter.resizeVolume},
+		connect.Method{Spec: volumeServiceDeleteVolumeSpec(), Handler: adapter.deleteVolume},
+		connect.Method{Spec: volumeServiceCheckVolumeSpec(), Handler: adapter.checkVolume},
+		connect.Method{Spec: volumeServiceSetSettingsSpec(), Handler: adapter.setSettings},
+		connect.Method{Spec: volumeServiceSetRedundancySpec(), Handler: adapter.setRedundancy},
+		connect.Method{Spec: volumeServiceEstimateCompressionSpec(), Handler: adapter.estimateCompression},
+		connect.Method{Spec: volumeServiceRecoverVolumeSpec(), Handler: adapter.recoverVolume},
+		connect.Method{Spec: volumeServiceSalvageVolumeSpec(), Handler: adapter.salvageVolume},
+		connect.Method{Spec: volumeServiceMoveVolumeSpec(), Handler: adapter.moveVolume},
+		connect.Method{Spec: volumeServiceAttachVolumeSpec(), Handler: adapter.attachVolume},
+		connect.Method{Spec: volumeServiceFenceVolumeSpec(), Handler: adapter.fenceVolume},
+		connect.Method{Spec: volumeServiceFreezeVolumeSpec(), Handler: adapter.freezeVolume},
+		connect.Method{Spec: volumeServiceThawVolumeSpec(), Handler: adapter.thawVolume},
+		connect.Method{Spec: volumeServiceWatchFreezeSpec(), Handler: adapter.watchFreeze},
+		connect.Method{Spec: volumeServiceLogRecordSpec(), Handler: adapter.logRecord},
+		connect.Method{Spec: volumeServiceFailWritersSpec(), Handler: adapter.failWriters},
 	)
-	volumeServiceListVolumesHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceListVolumesProcedure,
-		svc.ListVolumes,
-		connect.WithSchema(volumeServiceMethods.ByName("ListVolumes")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceGetVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceGetVolumeProcedure,
-		svc.GetVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("GetVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceCountMediaHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceCountMediaProcedure,
-		svc.CountMedia,
-		connect.WithSchema(volumeServiceMethods.ByName("CountMedia")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceResizeVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceResizeVolumeProcedure,
-		svc.ResizeVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("ResizeVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceDeleteVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceDeleteVolumeProcedure,
-		svc.DeleteVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("DeleteVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceCheckVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceCheckVolumeProcedure,
-		svc.CheckVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("CheckVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceSetSettingsHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceSetSettingsProcedure,
-		svc.SetSettings,
-		connect.WithSchema(volumeServiceMethods.ByName("SetSettings")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceSetRedundancyHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceSetRedundancyProcedure,
-		svc.SetRedundancy,
-		connect.WithSchema(volumeServiceMethods.ByName("SetRedundancy")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceEstimateCompressionHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceEstimateCompressionProcedure,
-		svc.EstimateCompression,
-		connect.WithSchema(volumeServiceMethods.ByName("EstimateCompression")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceRecoverVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceRecoverVolumeProcedure,
-		svc.RecoverVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceSalvageVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceSalvageVolumeProcedure,
-		svc.SalvageVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("SalvageVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceMoveVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceMoveVolumeProcedure,
-		svc.MoveVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceAttachVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceAttachVolumeProcedure,
-		svc.AttachVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("AttachVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceFenceVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceFenceVolumeProcedure,
-		svc.FenceVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceFreezeVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceFreezeVolumeProcedure,
-		svc.FreezeVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("FreezeVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceThawVolumeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceThawVolumeProcedure,
-		svc.ThawVolume,
-		connect.WithSchema(volumeServiceMethods.ByName("ThawVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceWatchFreezeHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceWatchFreezeProcedure,
-		svc.WatchFreeze,
-		connect.WithSchema(volumeServiceMethods.ByName("WatchFreeze")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceLogRecordHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceLogRecordProcedure,
-		svc.LogRecord,
-		connect.WithSchema(volumeServiceMethods.ByName("LogRecord")),
-		connect.WithHandlerOptions(opts...),
-	)
-	volumeServiceFailWritersHandler := connect.NewUnaryHandlerSimple(
-		VolumeServiceFailWritersProcedure,
-		svc.FailWriters,
-		connect.WithSchema(volumeServiceMethods.ByName("FailWriters")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.VolumeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case VolumeServiceCreateVolumeProcedure:
-			volumeServiceCreateVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceListVolumesProcedure:
-			volumeServiceListVolumesHandler.ServeHTTP(w, r)
-		case VolumeServiceGetVolumeProcedure:
-			volumeServiceGetVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceCountMediaProcedure:
-			volumeServiceCountMediaHandler.ServeHTTP(w, r)
-		case VolumeServiceResizeVolumeProcedure:
-			volumeServiceResizeVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceDeleteVolumeProcedure:
-			volumeServiceDeleteVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceCheckVolumeProcedure:
-			volumeServiceCheckVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceSetSettingsProcedure:
-			volumeServiceSetSettingsHandler.ServeHTTP(w, r)
-		case VolumeServiceSetRedundancyProcedure:
-			volumeServiceSetRedundancyHandler.ServeHTTP(w, r)
-		case VolumeServiceEstimateCompressionProcedure:
-			volumeServiceEstimateCompressionHandler.ServeHTTP(w, r)
-		case VolumeServiceRecoverVolumeProcedure:
-			volumeServiceRecoverVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceSalvageVolumeProcedure:
-			volumeServiceSalvageVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceMoveVolumeProcedure:
-			volumeServiceMoveVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceAttachVolumeProcedure:
-			volumeServiceAttachVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceFenceVolumeProcedure:
-			volumeServiceFenceVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceFreezeVolumeProcedure:
-			volumeServiceFreezeVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceThawVolumeProcedure:
-			volumeServiceThawVolumeHandler.ServeHTTP(w, r)
-		case VolumeServiceWatchFreezeProcedure:
-			volumeServiceWatchFreezeHandler.ServeHTTP(w, r)
-		case VolumeServiceLogRecordProcedure:
-			volumeServiceLogRecordHandler.ServeHTTP(w, r)
-		case VolumeServiceFailWritersProcedure:
-			volumeServiceFailWritersHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedVolumeServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedVolumeServiceHandler struct{}
 
 func (UnimplementedVolumeServiceHandler) CreateVolume(context.Context, *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.CreateVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.CreateVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) ListVolumes(context.Context, *atollv1.ListVolumesRequest) (*atollv1.ListVolumesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.ListVolumes is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.ListVolumes is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) GetVolume(context.Context, *atollv1.GetVolumeRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.GetVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.GetVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) CountMedia(context.Context, *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.CountMedia is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.CountMedia is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) ResizeVolume(context.Context, *atollv1.ResizeVolumeRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.ResizeVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.ResizeVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.DeleteVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.DeleteVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) CheckVolume(context.Context, *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.CheckVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.CheckVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) SetSettings(context.Context, *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SetSettings is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.SetSettings is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) SetRedundancy(context.Context, *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SetRedundancy is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.SetRedundancy is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) EstimateCompression(context.Context, *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.EstimateCompression is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.EstimateCompression is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.RecoverVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.RecoverVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SalvageVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.SalvageVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.MoveVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.MoveVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) AttachVolume(context.Context, *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.AttachVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.AttachVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) FenceVolume(context.Context, *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FenceVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.FenceVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) FreezeVolume(context.Context, *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FreezeVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.FreezeVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) ThawVolume(context.Context, *atollv1.ThawVolumeRequest) (*atollv1.ThawVolumeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.ThawVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.ThawVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) WatchFreeze(context.Context, *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.WatchFreeze is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.WatchFreeze is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) LogRecord(context.Context, *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.LogRecord is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.LogRecord is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) FailWriters(context.Context, *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FailWriters is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VolumeService.FailWriters is not implemented")
 }
+
+type volumeServiceClient struct {
+	client *connect.Client
+}
+
+func (c *volumeServiceClient) CreateVolume(ctx context.Context, req *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceCreateVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) ListVolumes(ctx context.Context, req *atollv1.ListVolumesRequest) (*atollv1.ListVolumesResponse, error) {
+	var res atollv1.ListVolumesResponse
+	if err := c.client.CallUnary(ctx, volumeServiceListVolumesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) GetVolume(ctx context.Context, req *atollv1.GetVolumeRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceGetVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error) {
+	var res atollv1.CountMediaResponse
+	if err := c.client.CallUnary(ctx, volumeServiceCountMediaSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) ResizeVolume(ctx context.Context, req *atollv1.ResizeVolumeRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceResizeVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) DeleteVolume(ctx context.Context, req *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
+	var res atollv1.DeleteVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceDeleteVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
+	var res atollv1.CheckVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceCheckVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) SetSettings(ctx context.Context, req *atollv1.SetSettingsRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceSetSettingsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceSetRedundancySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) EstimateCompression(ctx context.Context, req *atollv1.EstimateCompressionRequest) (*atollv1.EstimateCompressionResponse, error) {
+	var res atollv1.EstimateCompressionResponse
+	if err := c.client.CallUnary(ctx, volumeServiceEstimateCompressionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceRecoverVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
+	var res atollv1.SalvageVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceSalvageVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, volumeServiceMoveVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
+	var res atollv1.AttachVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceAttachVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
+	var res atollv1.FenceVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceFenceVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) FreezeVolume(ctx context.Context, req *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error) {
+	var res atollv1.FreezeVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceFreezeVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) ThawVolume(ctx context.Context, req *atollv1.ThawVolumeRequest) (*atollv1.ThawVolumeResponse, error) {
+	var res atollv1.ThawVolumeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceThawVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) WatchFreeze(ctx context.Context, req *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error) {
+	var res atollv1.WatchFreezeResponse
+	if err := c.client.CallUnary(ctx, volumeServiceWatchFreezeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) LogRecord(ctx context.Context, req *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {
+	var res atollv1.LogRecordResponse
+	if err := c.client.CallUnary(ctx, volumeServiceLogRecordSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeServiceClient) FailWriters(ctx context.Context, req *atollv1.FailWritersRequest) (*atollv1.FailWritersResponse, error) {
+	var res atollv1.FailWritersResponse
+	if err := c.client.CallUnary(ctx, volumeServiceFailWritersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type volumeServiceHandler struct{ svc VolumeServiceHandler }
+
+func (h volumeServiceHandler) createVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) listVolumes(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListVolumesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListVolumes(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) getVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) countMedia(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CountMediaRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CountMedia(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) resizeVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ResizeVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResizeVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) deleteVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DeleteVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) checkVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CheckVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CheckVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) setSettings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetSettingsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetSettings(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) setRedundancy(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetRedundancyRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRedundancy(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) estimateCompression(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.EstimateCompressionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.EstimateCompression(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) recoverVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RecoverVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecoverVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) salvageVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SalvageVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SalvageVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) moveVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.MoveVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.MoveVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) attachVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AttachVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AttachVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) fenceVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.FenceVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.FenceVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) freezeVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.FreezeVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.FreezeVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) thawVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ThawVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ThawVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) watchFreeze(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.WatchFreezeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.WatchFreeze(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) logRecord(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.LogRecordRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.LogRecord(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) failWriters(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.FailWritersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.FailWriters(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	versionServiceCreateVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("CreateVersion"),
+			Procedure:  VersionServiceCreateVersionProcedure,
+		}
+	})
+	versionServiceHoldGroupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("HoldGroup"),
+			Procedure:  VersionServiceHoldGroupProcedure,
+		}
+	})
+	versionServiceSettleGroupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("SettleGroup"),
+			Procedure:  VersionServiceSettleGroupProcedure,
+		}
+	})
+	versionServiceListVersionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("ListVersions"),
+			Procedure:  VersionServiceListVersionsProcedure,
+		}
+	})
+	versionServiceUpdateVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("UpdateVersion"),
+			Procedure:  VersionServiceUpdateVersionProcedure,
+		}
+	})
+	versionServiceDeleteVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("DeleteVersion"),
+			Procedure:  VersionServiceDeleteVersionProcedure,
+		}
+	})
+	versionServiceReleaseVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("ReleaseVersion"),
+			Procedure:  VersionServiceReleaseVersionProcedure,
+		}
+	})
+	versionServiceRestoreVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("RestoreVersion"),
+			Procedure:  VersionServiceRestoreVersionProcedure,
+		}
+	})
+	versionServiceCloneVersionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("CloneVersion"),
+			Procedure:  VersionServiceCloneVersionProcedure,
+		}
+	})
+	versionServiceFlattenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("Flatten"),
+			Procedure:  VersionServiceFlattenProcedure,
+		}
+	})
+	versionServiceListChildrenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("ListChildren"),
+			Procedure:  VersionServiceListChildrenProcedure,
+		}
+	})
+	versionServiceDiffSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("Diff"),
+			Procedure:  VersionServiceDiffProcedure,
+		}
+	})
+	versionServiceSetScheduleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("SetSchedule"),
+			Procedure:  VersionServiceSetScheduleProcedure,
+		}
+	})
+	versionServiceBeginImportSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("BeginImport"),
+			Procedure:  VersionServiceBeginImportProcedure,
+		}
+	})
+	versionServiceCommitImportSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("CommitImport"),
+			Procedure:  VersionServiceCommitImportProcedure,
+		}
+	})
+	versionServiceAbortImportSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("AbortImport"),
+			Procedure:  VersionServiceAbortImportProcedure,
+		}
+	})
+	versionServiceKeepImportSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("VersionService").Methods().ByName("KeepImport"),
+			Procedure:  VersionServiceKeepImportProcedure,
+		}
+	})
+)
 
 // VersionServiceClient is a client for the atoll.v1.VersionService service.
 type VersionServiceClient interface {
@@ -2515,7 +2814,7 @@ type VersionServiceClient interface {
 	ListChildren(context.Context, *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error)
 	// Diff streams what differs between two states, ascending: of a volume in whole
 	// 4 KiB, of a database its keys.
-	Diff(context.Context, *atollv1.DiffRequest) (*connect.ServerStreamForClient[atollv1.DiffResponse], error)
+	Diff(context.Context, *atollv1.DiffRequest) (VersionServiceDiffClientStream, error)
 	// SetSchedule sets the rules by which versions are taken and expired.
 	SetSchedule(context.Context, *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error)
 	// BeginImport prepares a medium for a diff; it must equal the version that the
@@ -2529,290 +2828,30 @@ type VersionServiceClient interface {
 	KeepImport(context.Context, *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error)
 }
 
-// NewVersionServiceClient constructs a client for the atoll.v1.VersionService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewVersionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) VersionServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	versionServiceMethods := atollv1.File_atoll_proto.Services().ByName("VersionService").Methods()
-	return &versionServiceClient{
-		createVersion: connect.NewClient[atollv1.CreateVersionRequest, atollv1.CreateVersionResponse](
-			httpClient,
-			baseURL+VersionServiceCreateVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("CreateVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		holdGroup: connect.NewClient[atollv1.HoldGroupRequest, atollv1.HoldGroupResponse](
-			httpClient,
-			baseURL+VersionServiceHoldGroupProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("HoldGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		settleGroup: connect.NewClient[atollv1.SettleGroupRequest, atollv1.CreateVersionResponse](
-			httpClient,
-			baseURL+VersionServiceSettleGroupProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("SettleGroup")),
-			connect.WithClientOptions(opts...),
-		),
-		listVersions: connect.NewClient[atollv1.ListVersionsRequest, atollv1.ListVersionsResponse](
-			httpClient,
-			baseURL+VersionServiceListVersionsProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("ListVersions")),
-			connect.WithClientOptions(opts...),
-		),
-		updateVersion: connect.NewClient[atollv1.UpdateVersionRequest, atollv1.Version](
-			httpClient,
-			baseURL+VersionServiceUpdateVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("UpdateVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteVersion: connect.NewClient[atollv1.DeleteVersionRequest, atollv1.DeleteVersionResponse](
-			httpClient,
-			baseURL+VersionServiceDeleteVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("DeleteVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		releaseVersion: connect.NewClient[atollv1.ReleaseVersionRequest, atollv1.Version](
-			httpClient,
-			baseURL+VersionServiceReleaseVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("ReleaseVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		restoreVersion: connect.NewClient[atollv1.RestoreVersionRequest, atollv1.RestoreVersionResponse](
-			httpClient,
-			baseURL+VersionServiceRestoreVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("RestoreVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		cloneVersion: connect.NewClient[atollv1.CloneVersionRequest, atollv1.Volume](
-			httpClient,
-			baseURL+VersionServiceCloneVersionProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("CloneVersion")),
-			connect.WithClientOptions(opts...),
-		),
-		flatten: connect.NewClient[atollv1.FlattenRequest, atollv1.Task](
-			httpClient,
-			baseURL+VersionServiceFlattenProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("Flatten")),
-			connect.WithClientOptions(opts...),
-		),
-		listChildren: connect.NewClient[atollv1.ListChildrenRequest, atollv1.ListChildrenResponse](
-			httpClient,
-			baseURL+VersionServiceListChildrenProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("ListChildren")),
-			connect.WithClientOptions(opts...),
-		),
-		diff: connect.NewClient[atollv1.DiffRequest, atollv1.DiffResponse](
-			httpClient,
-			baseURL+VersionServiceDiffProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("Diff")),
-			connect.WithClientOptions(opts...),
-		),
-		setSchedule: connect.NewClient[atollv1.SetScheduleRequest, atollv1.SetScheduleResponse](
-			httpClient,
-			baseURL+VersionServiceSetScheduleProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("SetSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		beginImport: connect.NewClient[atollv1.BeginImportRequest, atollv1.BeginImportResponse](
-			httpClient,
-			baseURL+VersionServiceBeginImportProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("BeginImport")),
-			connect.WithClientOptions(opts...),
-		),
-		commitImport: connect.NewClient[atollv1.CommitImportRequest, atollv1.Version](
-			httpClient,
-			baseURL+VersionServiceCommitImportProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("CommitImport")),
-			connect.WithClientOptions(opts...),
-		),
-		abortImport: connect.NewClient[atollv1.AbortImportRequest, atollv1.AbortImportResponse](
-			httpClient,
-			baseURL+VersionServiceAbortImportProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("AbortImport")),
-			connect.WithClientOptions(opts...),
-		),
-		keepImport: connect.NewClient[atollv1.KeepImportRequest, atollv1.KeepImportResponse](
-			httpClient,
-			baseURL+VersionServiceKeepImportProcedure,
-			connect.WithSchema(versionServiceMethods.ByName("KeepImport")),
-			connect.WithClientOptions(opts...),
-		),
+// NewVersionServiceClient constructs a client for the atoll.v1.VersionService service. Multiple
+// service clients may share a single connect.Client.
+func NewVersionServiceClient(client *connect.Client) VersionServiceClient {
+	return &versionServiceClient{client: client}
+}
+
+// VersionServiceDiffClientStream is the client stream for the VersionService's Diff RPC.
+type VersionServiceDiffClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s VersionServiceDiffClientStream) Receive() (*atollv1.DiffResponse, error) {
+	var res atollv1.DiffResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
 	}
+	return &res, nil
 }
 
-// versionServiceClient implements VersionServiceClient.
-type versionServiceClient struct {
-	createVersion  *connect.Client[atollv1.CreateVersionRequest, atollv1.CreateVersionResponse]
-	holdGroup      *connect.Client[atollv1.HoldGroupRequest, atollv1.HoldGroupResponse]
-	settleGroup    *connect.Client[atollv1.SettleGroupRequest, atollv1.CreateVersionResponse]
-	listVersions   *connect.Client[atollv1.ListVersionsRequest, atollv1.ListVersionsResponse]
-	updateVersion  *connect.Client[atollv1.UpdateVersionRequest, atollv1.Version]
-	deleteVersion  *connect.Client[atollv1.DeleteVersionRequest, atollv1.DeleteVersionResponse]
-	releaseVersion *connect.Client[atollv1.ReleaseVersionRequest, atollv1.Version]
-	restoreVersion *connect.Client[atollv1.RestoreVersionRequest, atollv1.RestoreVersionResponse]
-	cloneVersion   *connect.Client[atollv1.CloneVersionRequest, atollv1.Volume]
-	flatten        *connect.Client[atollv1.FlattenRequest, atollv1.Task]
-	listChildren   *connect.Client[atollv1.ListChildrenRequest, atollv1.ListChildrenResponse]
-	diff           *connect.Client[atollv1.DiffRequest, atollv1.DiffResponse]
-	setSchedule    *connect.Client[atollv1.SetScheduleRequest, atollv1.SetScheduleResponse]
-	beginImport    *connect.Client[atollv1.BeginImportRequest, atollv1.BeginImportResponse]
-	commitImport   *connect.Client[atollv1.CommitImportRequest, atollv1.Version]
-	abortImport    *connect.Client[atollv1.AbortImportRequest, atollv1.AbortImportResponse]
-	keepImport     *connect.Client[atollv1.KeepImportRequest, atollv1.KeepImportResponse]
-}
-
-// CreateVersion calls atoll.v1.VersionService.CreateVersion.
-func (c *versionServiceClient) CreateVersion(ctx context.Context, req *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
-	response, err := c.createVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// HoldGroup calls atoll.v1.VersionService.HoldGroup.
-func (c *versionServiceClient) HoldGroup(ctx context.Context, req *atollv1.HoldGroupRequest) (*atollv1.HoldGroupResponse, error) {
-	response, err := c.holdGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SettleGroup calls atoll.v1.VersionService.SettleGroup.
-func (c *versionServiceClient) SettleGroup(ctx context.Context, req *atollv1.SettleGroupRequest) (*atollv1.CreateVersionResponse, error) {
-	response, err := c.settleGroup.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListVersions calls atoll.v1.VersionService.ListVersions.
-func (c *versionServiceClient) ListVersions(ctx context.Context, req *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
-	response, err := c.listVersions.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// UpdateVersion calls atoll.v1.VersionService.UpdateVersion.
-func (c *versionServiceClient) UpdateVersion(ctx context.Context, req *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
-	response, err := c.updateVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// DeleteVersion calls atoll.v1.VersionService.DeleteVersion.
-func (c *versionServiceClient) DeleteVersion(ctx context.Context, req *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
-	response, err := c.deleteVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ReleaseVersion calls atoll.v1.VersionService.ReleaseVersion.
-func (c *versionServiceClient) ReleaseVersion(ctx context.Context, req *atollv1.ReleaseVersionRequest) (*atollv1.Version, error) {
-	response, err := c.releaseVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RestoreVersion calls atoll.v1.VersionService.RestoreVersion.
-func (c *versionServiceClient) RestoreVersion(ctx context.Context, req *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error) {
-	response, err := c.restoreVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CloneVersion calls atoll.v1.VersionService.CloneVersion.
-func (c *versionServiceClient) CloneVersion(ctx context.Context, req *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
-	response, err := c.cloneVersion.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Flatten calls atoll.v1.VersionService.Flatten.
-func (c *versionServiceClient) Flatten(ctx context.Context, req *atollv1.FlattenRequest) (*atollv1.Task, error) {
-	response, err := c.flatten.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListChildren calls atoll.v1.VersionService.ListChildren.
-func (c *versionServiceClient) ListChildren(ctx context.Context, req *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
-	response, err := c.listChildren.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Diff calls atoll.v1.VersionService.Diff.
-func (c *versionServiceClient) Diff(ctx context.Context, req *atollv1.DiffRequest) (*connect.ServerStreamForClient[atollv1.DiffResponse], error) {
-	return c.diff.CallServerStream(ctx, connect.NewRequest(req))
-}
-
-// SetSchedule calls atoll.v1.VersionService.SetSchedule.
-func (c *versionServiceClient) SetSchedule(ctx context.Context, req *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error) {
-	response, err := c.setSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// BeginImport calls atoll.v1.VersionService.BeginImport.
-func (c *versionServiceClient) BeginImport(ctx context.Context, req *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
-	response, err := c.beginImport.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CommitImport calls atoll.v1.VersionService.CommitImport.
-func (c *versionServiceClient) CommitImport(ctx context.Context, req *atollv1.CommitImportRequest) (*atollv1.Version, error) {
-	response, err := c.commitImport.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AbortImport calls atoll.v1.VersionService.AbortImport.
-func (c *versionServiceClient) AbortImport(ctx context.Context, req *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
-	response, err := c.abortImport.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// KeepImport calls atoll.v1.VersionService.KeepImport.
-func (c *versionServiceClient) KeepImport(ctx context.Context, req *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
-	response, err := c.keepImport.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s VersionServiceDiffClientStream) Close() error {
+	return s.stream.Close()
 }
 
 // VersionServiceHandler is an implementation of the atoll.v1.VersionService service.
@@ -2843,7 +2882,7 @@ type VersionServiceHandler interface {
 	ListChildren(context.Context, *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error)
 	// Diff streams what differs between two states, ascending: of a volume in whole
 	// 4 KiB, of a database its keys.
-	Diff(context.Context, *atollv1.DiffRequest, *connect.ServerStream[atollv1.DiffResponse]) error
+	Diff(context.Context, *atollv1.DiffRequest, VersionServiceDiffServerStream) error
 	// SetSchedule sets the rules by which versions are taken and expired.
 	SetSchedule(context.Context, *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error)
 	// BeginImport prepares a medium for a diff; it must equal the version that the
@@ -2857,227 +2896,538 @@ type VersionServiceHandler interface {
 	KeepImport(context.Context, *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error)
 }
 
-// NewVersionServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewVersionServiceHandler(svc VersionServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	versionServiceMethods := atollv1.File_atoll_proto.Services().ByName("VersionService").Methods()
-	versionServiceCreateVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceCreateVersionProcedure,
-		svc.CreateVersion,
-		connect.WithSchema(versionServiceMethods.ByName("CreateVersion")),
-		connect.WithHandlerOptions(opts...),
+// RegisterVersionServiceHandler registers svc as the atoll.v1.VersionService implementation on
+// server.
+func RegisterVersionServiceHandler(server *connect.Server, svc VersionServiceHandler) {
+	adapter := versionServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: versionServiceCreateVersionSpec(), Handler: adapter.createVersion},
+		connect.Method{Spec: versionServiceHoldGroupSpec(), Handler: adapter.holdGroup},
+		connect.Method{Spec: versionServiceSettleGroupSpec(), Handler: adapter.settleGroup},
+		connect.Method{Spec: versionServiceListVersionsSpec(), Handler: adapter.listVersions},
+		connect.Method{Spec: versionServiceUpdateVersionSpec(), Handler: adapter.updateVersion},
+		connect.Method{Spec: versionServiceDeleteVersionSpec(), Handler: adapter.deleteVersion},
+		connect.Method{Spec: versionServiceReleaseVersionSpec(), Handler: adapter.releaseVersion},
+		connect.Method{Spec: versionServiceRestoreVersionSpec(), Handler: adapter.restoreVersion},
+		connect.Method{Spec: versionServiceCloneVersionSpec(), Handler: adapter.cloneVersion},
+		connect.Method{Spec: versionServiceFlattenSpec(), Handler: adapter.flatten},
+		connect.Method{Spec: versionServiceListChildrenSpec(), Handler: adapter.listChildren},
+		connect.Method{Spec: versionServiceDiffSpec(), Handler: adapter.diff},
+		connect.Method{Spec: versionServiceSetScheduleSpec(), Handler: adapter.setSchedule},
+		connect.Method{Spec: versionServiceBeginImportSpec(), Handler: adapter.beginImport},
+		connect.Method{Spec: versionServiceCommitImportSpec(), Handler: adapter.commitImport},
+		connect.Method{Spec: versionServiceAbortImportSpec(), Handler: adapter.abortImport},
+		connect.Method{Spec: versionServiceKeepImportSpec(), Handler: adapter.keepImport},
 	)
-	versionServiceHoldGroupHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceHoldGroupProcedure,
-		svc.HoldGroup,
-		connect.WithSchema(versionServiceMethods.ByName("HoldGroup")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceSettleGroupHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceSettleGroupProcedure,
-		svc.SettleGroup,
-		connect.WithSchema(versionServiceMethods.ByName("SettleGroup")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceListVersionsHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceListVersionsProcedure,
-		svc.ListVersions,
-		connect.WithSchema(versionServiceMethods.ByName("ListVersions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceUpdateVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceUpdateVersionProcedure,
-		svc.UpdateVersion,
-		connect.WithSchema(versionServiceMethods.ByName("UpdateVersion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceDeleteVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceDeleteVersionProcedure,
-		svc.DeleteVersion,
-		connect.WithSchema(versionServiceMethods.ByName("DeleteVersion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceReleaseVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceReleaseVersionProcedure,
-		svc.ReleaseVersion,
-		connect.WithSchema(versionServiceMethods.ByName("ReleaseVersion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceRestoreVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceRestoreVersionProcedure,
-		svc.RestoreVersion,
-		connect.WithSchema(versionServiceMethods.ByName("RestoreVersion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceCloneVersionHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceCloneVersionProcedure,
-		svc.CloneVersion,
-		connect.WithSchema(versionServiceMethods.ByName("CloneVersion")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceFlattenHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceFlattenProcedure,
-		svc.Flatten,
-		connect.WithSchema(versionServiceMethods.ByName("Flatten")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceListChildrenHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceListChildrenProcedure,
-		svc.ListChildren,
-		connect.WithSchema(versionServiceMethods.ByName("ListChildren")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceDiffHandler := connect.NewServerStreamHandlerSimple(
-		VersionServiceDiffProcedure,
-		svc.Diff,
-		connect.WithSchema(versionServiceMethods.ByName("Diff")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceSetScheduleHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceSetScheduleProcedure,
-		svc.SetSchedule,
-		connect.WithSchema(versionServiceMethods.ByName("SetSchedule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceBeginImportHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceBeginImportProcedure,
-		svc.BeginImport,
-		connect.WithSchema(versionServiceMethods.ByName("BeginImport")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceCommitImportHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceCommitImportProcedure,
-		svc.CommitImport,
-		connect.WithSchema(versionServiceMethods.ByName("CommitImport")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceAbortImportHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceAbortImportProcedure,
-		svc.AbortImport,
-		connect.WithSchema(versionServiceMethods.ByName("AbortImport")),
-		connect.WithHandlerOptions(opts...),
-	)
-	versionServiceKeepImportHandler := connect.NewUnaryHandlerSimple(
-		VersionServiceKeepImportProcedure,
-		svc.KeepImport,
-		connect.WithSchema(versionServiceMethods.ByName("KeepImport")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.VersionService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case VersionServiceCreateVersionProcedure:
-			versionServiceCreateVersionHandler.ServeHTTP(w, r)
-		case VersionServiceHoldGroupProcedure:
-			versionServiceHoldGroupHandler.ServeHTTP(w, r)
-		case VersionServiceSettleGroupProcedure:
-			versionServiceSettleGroupHandler.ServeHTTP(w, r)
-		case VersionServiceListVersionsProcedure:
-			versionServiceListVersionsHandler.ServeHTTP(w, r)
-		case VersionServiceUpdateVersionProcedure:
-			versionServiceUpdateVersionHandler.ServeHTTP(w, r)
-		case VersionServiceDeleteVersionProcedure:
-			versionServiceDeleteVersionHandler.ServeHTTP(w, r)
-		case VersionServiceReleaseVersionProcedure:
-			versionServiceReleaseVersionHandler.ServeHTTP(w, r)
-		case VersionServiceRestoreVersionProcedure:
-			versionServiceRestoreVersionHandler.ServeHTTP(w, r)
-		case VersionServiceCloneVersionProcedure:
-			versionServiceCloneVersionHandler.ServeHTTP(w, r)
-		case VersionServiceFlattenProcedure:
-			versionServiceFlattenHandler.ServeHTTP(w, r)
-		case VersionServiceListChildrenProcedure:
-			versionServiceListChildrenHandler.ServeHTTP(w, r)
-		case VersionServiceDiffProcedure:
-			versionServiceDiffHandler.ServeHTTP(w, r)
-		case VersionServiceSetScheduleProcedure:
-			versionServiceSetScheduleHandler.ServeHTTP(w, r)
-		case VersionServiceBeginImportProcedure:
-			versionServiceBeginImportHandler.ServeHTTP(w, r)
-		case VersionServiceCommitImportProcedure:
-			versionServiceCommitImportHandler.ServeHTTP(w, r)
-		case VersionServiceAbortImportProcedure:
-			versionServiceAbortImportHandler.ServeHTTP(w, r)
-		case VersionServiceKeepImportProcedure:
-			versionServiceKeepImportHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
+}
+
+// VersionServiceDiffServerStream is the server stream for the VersionService's Diff RPC.
+type VersionServiceDiffServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s VersionServiceDiffServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s VersionServiceDiffServerStream) Send(res *atollv1.DiffResponse) error {
+	return s.stream.Send(res)
 }
 
 // UnimplementedVersionServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedVersionServiceHandler struct{}
 
 func (UnimplementedVersionServiceHandler) CreateVersion(context.Context, *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.CreateVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.CreateVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) HoldGroup(context.Context, *atollv1.HoldGroupRequest) (*atollv1.HoldGroupResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.HoldGroup is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.HoldGroup is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) SettleGroup(context.Context, *atollv1.SettleGroupRequest) (*atollv1.CreateVersionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.SettleGroup is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.SettleGroup is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.ListVersions is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.ListVersions is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) UpdateVersion(context.Context, *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.UpdateVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.UpdateVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.DeleteVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.DeleteVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) ReleaseVersion(context.Context, *atollv1.ReleaseVersionRequest) (*atollv1.Version, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.ReleaseVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.ReleaseVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) RestoreVersion(context.Context, *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.RestoreVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.RestoreVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) CloneVersion(context.Context, *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.CloneVersion is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.CloneVersion is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) Flatten(context.Context, *atollv1.FlattenRequest) (*atollv1.Task, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.Flatten is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.Flatten is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) ListChildren(context.Context, *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.ListChildren is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.ListChildren is not implemented")
 }
 
-func (UnimplementedVersionServiceHandler) Diff(context.Context, *atollv1.DiffRequest, *connect.ServerStream[atollv1.DiffResponse]) error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.Diff is not implemented"))
+func (UnimplementedVersionServiceHandler) Diff(context.Context, *atollv1.DiffRequest, VersionServiceDiffServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.Diff is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) SetSchedule(context.Context, *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.SetSchedule is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.SetSchedule is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) BeginImport(context.Context, *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.BeginImport is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.BeginImport is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) CommitImport(context.Context, *atollv1.CommitImportRequest) (*atollv1.Version, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.CommitImport is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.CommitImport is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) AbortImport(context.Context, *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.AbortImport is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.AbortImport is not implemented")
 }
 
 func (UnimplementedVersionServiceHandler) KeepImport(context.Context, *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VersionService.KeepImport is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.VersionService.KeepImport is not implemented")
 }
+
+type versionServiceClient struct {
+	client *connect.Client
+}
+
+func (c *versionServiceClient) CreateVersion(ctx context.Context, req *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
+	var res atollv1.CreateVersionResponse
+	if err := c.client.CallUnary(ctx, versionServiceCreateVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) HoldGroup(ctx context.Context, req *atollv1.HoldGroupRequest) (*atollv1.HoldGroupResponse, error) {
+	var res atollv1.HoldGroupResponse
+	if err := c.client.CallUnary(ctx, versionServiceHoldGroupSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) SettleGroup(ctx context.Context, req *atollv1.SettleGroupRequest) (*atollv1.CreateVersionResponse, error) {
+	var res atollv1.CreateVersionResponse
+	if err := c.client.CallUnary(ctx, versionServiceSettleGroupSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) ListVersions(ctx context.Context, req *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
+	var res atollv1.ListVersionsResponse
+	if err := c.client.CallUnary(ctx, versionServiceListVersionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) UpdateVersion(ctx context.Context, req *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
+	var res atollv1.Version
+	if err := c.client.CallUnary(ctx, versionServiceUpdateVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) DeleteVersion(ctx context.Context, req *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
+	var res atollv1.DeleteVersionResponse
+	if err := c.client.CallUnary(ctx, versionServiceDeleteVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) ReleaseVersion(ctx context.Context, req *atollv1.ReleaseVersionRequest) (*atollv1.Version, error) {
+	var res atollv1.Version
+	if err := c.client.CallUnary(ctx, versionServiceReleaseVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) RestoreVersion(ctx context.Context, req *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error) {
+	var res atollv1.RestoreVersionResponse
+	if err := c.client.CallUnary(ctx, versionServiceRestoreVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) CloneVersion(ctx context.Context, req *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
+	var res atollv1.Volume
+	if err := c.client.CallUnary(ctx, versionServiceCloneVersionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) Flatten(ctx context.Context, req *atollv1.FlattenRequest) (*atollv1.Task, error) {
+	var res atollv1.Task
+	if err := c.client.CallUnary(ctx, versionServiceFlattenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) ListChildren(ctx context.Context, req *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
+	var res atollv1.ListChildrenResponse
+	if err := c.client.CallUnary(ctx, versionServiceListChildrenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) Diff(ctx context.Context, req *atollv1.DiffRequest) (VersionServiceDiffClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, versionServiceDiffSpec(), req)
+	if err != nil {
+		return VersionServiceDiffClientStream{}, err
+	}
+	return VersionServiceDiffClientStream{stream: stream}, nil
+}
+
+func (c *versionServiceClient) SetSchedule(ctx context.Context, req *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error) {
+	var res atollv1.SetScheduleResponse
+	if err := c.client.CallUnary(ctx, versionServiceSetScheduleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) BeginImport(ctx context.Context, req *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
+	var res atollv1.BeginImportResponse
+	if err := c.client.CallUnary(ctx, versionServiceBeginImportSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) CommitImport(ctx context.Context, req *atollv1.CommitImportRequest) (*atollv1.Version, error) {
+	var res atollv1.Version
+	if err := c.client.CallUnary(ctx, versionServiceCommitImportSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) AbortImport(ctx context.Context, req *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
+	var res atollv1.AbortImportResponse
+	if err := c.client.CallUnary(ctx, versionServiceAbortImportSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *versionServiceClient) KeepImport(ctx context.Context, req *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
+	var res atollv1.KeepImportResponse
+	if err := c.client.CallUnary(ctx, versionServiceKeepImportSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type versionServiceHandler struct{ svc VersionServiceHandler }
+
+func (h versionServiceHandler) createVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) holdGroup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.HoldGroupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.HoldGroup(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) settleGroup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SettleGroupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SettleGroup(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) listVersions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListVersionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListVersions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) updateVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.UpdateVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) deleteVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DeleteVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) releaseVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ReleaseVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReleaseVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) restoreVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RestoreVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RestoreVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) cloneVersion(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CloneVersionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CloneVersion(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) flatten(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.FlattenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Flatten(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) listChildren(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListChildrenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListChildren(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) diff(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DiffRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.Diff(ctx, &req, VersionServiceDiffServerStream{stream: stream})
+}
+
+func (h versionServiceHandler) setSchedule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetScheduleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetSchedule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) beginImport(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.BeginImportRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.BeginImport(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) commitImport(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CommitImportRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CommitImport(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) abortImport(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AbortImportRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AbortImport(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h versionServiceHandler) keepImport(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.KeepImportRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.KeepImport(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	namespaceServiceMakeDirectorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("MakeDirectory"),
+			Procedure:  NamespaceServiceMakeDirectoryProcedure,
+		}
+	})
+	namespaceServiceRemoveDirectorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("RemoveDirectory"),
+			Procedure:  NamespaceServiceRemoveDirectoryProcedure,
+		}
+	})
+	namespaceServiceListDirectorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("ListDirectory"),
+			Procedure:  NamespaceServiceListDirectoryProcedure,
+		}
+	})
+	namespaceServiceGetEntrySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("GetEntry"),
+			Procedure:  NamespaceServiceGetEntryProcedure,
+		}
+	})
+	namespaceServiceRenameSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("Rename"),
+			Procedure:  NamespaceServiceRenameProcedure,
+		}
+	})
+	namespaceServiceChangeOwnerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("ChangeOwner"),
+			Procedure:  NamespaceServiceChangeOwnerProcedure,
+		}
+	})
+	namespaceServiceSetGrantSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("SetGrant"),
+			Procedure:  NamespaceServiceSetGrantProcedure,
+		}
+	})
+	namespaceServiceListGrantsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("ListGrants"),
+			Procedure:  NamespaceServiceListGrantsProcedure,
+		}
+	})
+	namespaceServiceSetPropertiesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("SetProperties"),
+			Procedure:  NamespaceServiceSetPropertiesProcedure,
+		}
+	})
+	namespaceServiceSetLimitsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("SetLimits"),
+			Procedure:  NamespaceServiceSetLimitsProcedure,
+		}
+	})
+	namespaceServiceSetQuotaSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods().ByName("SetQuota"),
+			Procedure:  NamespaceServiceSetQuotaProcedure,
+		}
+	})
+)
 
 // NamespaceServiceClient is a client for the atoll.v1.NamespaceService service.
 type NamespaceServiceClient interface {
@@ -3101,198 +3451,10 @@ type NamespaceServiceClient interface {
 	SetQuota(context.Context, *atollv1.SetQuotaRequest) (*atollv1.Quota, error)
 }
 
-// NewNamespaceServiceClient constructs a client for the atoll.v1.NamespaceService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewNamespaceServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) NamespaceServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	namespaceServiceMethods := atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods()
-	return &namespaceServiceClient{
-		makeDirectory: connect.NewClient[atollv1.MakeDirectoryRequest, atollv1.Entry](
-			httpClient,
-			baseURL+NamespaceServiceMakeDirectoryProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("MakeDirectory")),
-			connect.WithClientOptions(opts...),
-		),
-		removeDirectory: connect.NewClient[atollv1.RemoveDirectoryRequest, atollv1.RemoveDirectoryResponse](
-			httpClient,
-			baseURL+NamespaceServiceRemoveDirectoryProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("RemoveDirectory")),
-			connect.WithClientOptions(opts...),
-		),
-		listDirectory: connect.NewClient[atollv1.ListDirectoryRequest, atollv1.ListDirectoryResponse](
-			httpClient,
-			baseURL+NamespaceServiceListDirectoryProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("ListDirectory")),
-			connect.WithClientOptions(opts...),
-		),
-		getEntry: connect.NewClient[atollv1.GetEntryRequest, atollv1.Entry](
-			httpClient,
-			baseURL+NamespaceServiceGetEntryProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("GetEntry")),
-			connect.WithClientOptions(opts...),
-		),
-		rename: connect.NewClient[atollv1.RenameRequest, atollv1.Entry](
-			httpClient,
-			baseURL+NamespaceServiceRenameProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("Rename")),
-			connect.WithClientOptions(opts...),
-		),
-		changeOwner: connect.NewClient[atollv1.ChangeOwnerRequest, atollv1.Entry](
-			httpClient,
-			baseURL+NamespaceServiceChangeOwnerProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("ChangeOwner")),
-			connect.WithClientOptions(opts...),
-		),
-		setGrant: connect.NewClient[atollv1.SetGrantRequest, atollv1.Grant](
-			httpClient,
-			baseURL+NamespaceServiceSetGrantProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("SetGrant")),
-			connect.WithClientOptions(opts...),
-		),
-		listGrants: connect.NewClient[atollv1.ListGrantsRequest, atollv1.ListGrantsResponse](
-			httpClient,
-			baseURL+NamespaceServiceListGrantsProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("ListGrants")),
-			connect.WithClientOptions(opts...),
-		),
-		setProperties: connect.NewClient[atollv1.SetPropertiesRequest, atollv1.Entry](
-			httpClient,
-			baseURL+NamespaceServiceSetPropertiesProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("SetProperties")),
-			connect.WithClientOptions(opts...),
-		),
-		setLimits: connect.NewClient[atollv1.SetLimitsRequest, atollv1.Limits](
-			httpClient,
-			baseURL+NamespaceServiceSetLimitsProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("SetLimits")),
-			connect.WithClientOptions(opts...),
-		),
-		setQuota: connect.NewClient[atollv1.SetQuotaRequest, atollv1.Quota](
-			httpClient,
-			baseURL+NamespaceServiceSetQuotaProcedure,
-			connect.WithSchema(namespaceServiceMethods.ByName("SetQuota")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// namespaceServiceClient implements NamespaceServiceClient.
-type namespaceServiceClient struct {
-	makeDirectory   *connect.Client[atollv1.MakeDirectoryRequest, atollv1.Entry]
-	removeDirectory *connect.Client[atollv1.RemoveDirectoryRequest, atollv1.RemoveDirectoryResponse]
-	listDirectory   *connect.Client[atollv1.ListDirectoryRequest, atollv1.ListDirectoryResponse]
-	getEntry        *connect.Client[atollv1.GetEntryRequest, atollv1.Entry]
-	rename          *connect.Client[atollv1.RenameRequest, atollv1.Entry]
-	changeOwner     *connect.Client[atollv1.ChangeOwnerRequest, atollv1.Entry]
-	setGrant        *connect.Client[atollv1.SetGrantRequest, atollv1.Grant]
-	listGrants      *connect.Client[atollv1.ListGrantsRequest, atollv1.ListGrantsResponse]
-	setProperties   *connect.Client[atollv1.SetPropertiesRequest, atollv1.Entry]
-	setLimits       *connect.Client[atollv1.SetLimitsRequest, atollv1.Limits]
-	setQuota        *connect.Client[atollv1.SetQuotaRequest, atollv1.Quota]
-}
-
-// MakeDirectory calls atoll.v1.NamespaceService.MakeDirectory.
-func (c *namespaceServiceClient) MakeDirectory(ctx context.Context, req *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
-	response, err := c.makeDirectory.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveDirectory calls atoll.v1.NamespaceService.RemoveDirectory.
-func (c *namespaceServiceClient) RemoveDirectory(ctx context.Context, req *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
-	response, err := c.removeDirectory.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListDirectory calls atoll.v1.NamespaceService.ListDirectory.
-func (c *namespaceServiceClient) ListDirectory(ctx context.Context, req *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
-	response, err := c.listDirectory.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetEntry calls atoll.v1.NamespaceService.GetEntry.
-func (c *namespaceServiceClient) GetEntry(ctx context.Context, req *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
-	response, err := c.getEntry.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Rename calls atoll.v1.NamespaceService.Rename.
-func (c *namespaceServiceClient) Rename(ctx context.Context, req *atollv1.RenameRequest) (*atollv1.Entry, error) {
-	response, err := c.rename.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ChangeOwner calls atoll.v1.NamespaceService.ChangeOwner.
-func (c *namespaceServiceClient) ChangeOwner(ctx context.Context, req *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
-	response, err := c.changeOwner.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetGrant calls atoll.v1.NamespaceService.SetGrant.
-func (c *namespaceServiceClient) SetGrant(ctx context.Context, req *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
-	response, err := c.setGrant.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListGrants calls atoll.v1.NamespaceService.ListGrants.
-func (c *namespaceServiceClient) ListGrants(ctx context.Context, req *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
-	response, err := c.listGrants.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetProperties calls atoll.v1.NamespaceService.SetProperties.
-func (c *namespaceServiceClient) SetProperties(ctx context.Context, req *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
-	response, err := c.setProperties.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetLimits calls atoll.v1.NamespaceService.SetLimits.
-func (c *namespaceServiceClient) SetLimits(ctx context.Context, req *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
-	response, err := c.setLimits.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetQuota calls atoll.v1.NamespaceService.SetQuota.
-func (c *namespaceServiceClient) SetQuota(ctx context.Context, req *atollv1.SetQuotaRequest) (*atollv1.Quota, error) {
-	response, err := c.setQuota.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewNamespaceServiceClient constructs a client for the atoll.v1.NamespaceService service. Multiple
+// service clients may share a single connect.Client.
+func NewNamespaceServiceClient(client *connect.Client) NamespaceServiceClient {
+	return &namespaceServiceClient{client: client}
 }
 
 // NamespaceServiceHandler is an implementation of the atoll.v1.NamespaceService service.
@@ -3317,155 +3479,328 @@ type NamespaceServiceHandler interface {
 	SetQuota(context.Context, *atollv1.SetQuotaRequest) (*atollv1.Quota, error)
 }
 
-// NewNamespaceServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewNamespaceServiceHandler(svc NamespaceServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	namespaceServiceMethods := atollv1.File_atoll_proto.Services().ByName("NamespaceService").Methods()
-	namespaceServiceMakeDirectoryHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceMakeDirectoryProcedure,
-		svc.MakeDirectory,
-		connect.WithSchema(namespaceServiceMethods.ByName("MakeDirectory")),
-		connect.WithHandlerOptions(opts...),
+// RegisterNamespaceServiceHandler registers svc as the atoll.v1.NamespaceService implementation on
+// server.
+func RegisterNamespaceServiceHandler(server *connect.Server, svc NamespaceServiceHandler) {
+	adapter := namespaceServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: namespaceServiceMakeDirectorySpec(), Handler: adapter.makeDirectory},
+		connect.Method{Spec: namespaceServiceRemoveDirectorySpec(), Handler: adapter.removeDirectory},
+		connect.Method{Spec: namespaceServiceListDirectorySpec(), Handler: adapter.listDirectory},
+		connect.Method{Spec: namespaceServiceGetEntrySpec(), Handler: adapter.getEntry},
+		connect.Method{Spec: namespaceServiceRenameSpec(), Handler: adapter.rename},
+		connect.Method{Spec: namespaceServiceChangeOwnerSpec(), Handler: adapter.changeOwner},
+		connect.Method{Spec: namespaceServiceSetGrantSpec(), Handler: adapter.setGrant},
+		connect.Method{Spec: namespaceServiceListGrantsSpec(), Handler: adapter.listGrants},
+		connect.Method{Spec: namespaceServiceSetPropertiesSpec(), Handler: adapter.setProperties},
+		connect.Method{Spec: namespaceServiceSetLimitsSpec(), Handler: adapter.setLimits},
+		connect.Method{Spec: namespaceServiceSetQuotaSpec(), Handler: adapter.setQuota},
 	)
-	namespaceServiceRemoveDirectoryHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceRemoveDirectoryProcedure,
-		svc.RemoveDirectory,
-		connect.WithSchema(namespaceServiceMethods.ByName("RemoveDirectory")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceListDirectoryHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceListDirectoryProcedure,
-		svc.ListDirectory,
-		connect.WithSchema(namespaceServiceMethods.ByName("ListDirectory")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceGetEntryHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceGetEntryProcedure,
-		svc.GetEntry,
-		connect.WithSchema(namespaceServiceMethods.ByName("GetEntry")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceRenameHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceRenameProcedure,
-		svc.Rename,
-		connect.WithSchema(namespaceServiceMethods.ByName("Rename")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceChangeOwnerHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceChangeOwnerProcedure,
-		svc.ChangeOwner,
-		connect.WithSchema(namespaceServiceMethods.ByName("ChangeOwner")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceSetGrantHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceSetGrantProcedure,
-		svc.SetGrant,
-		connect.WithSchema(namespaceServiceMethods.ByName("SetGrant")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceListGrantsHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceListGrantsProcedure,
-		svc.ListGrants,
-		connect.WithSchema(namespaceServiceMethods.ByName("ListGrants")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceSetPropertiesHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceSetPropertiesProcedure,
-		svc.SetProperties,
-		connect.WithSchema(namespaceServiceMethods.ByName("SetProperties")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceSetLimitsHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceSetLimitsProcedure,
-		svc.SetLimits,
-		connect.WithSchema(namespaceServiceMethods.ByName("SetLimits")),
-		connect.WithHandlerOptions(opts...),
-	)
-	namespaceServiceSetQuotaHandler := connect.NewUnaryHandlerSimple(
-		NamespaceServiceSetQuotaProcedure,
-		svc.SetQuota,
-		connect.WithSchema(namespaceServiceMethods.ByName("SetQuota")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.NamespaceService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case NamespaceServiceMakeDirectoryProcedure:
-			namespaceServiceMakeDirectoryHandler.ServeHTTP(w, r)
-		case NamespaceServiceRemoveDirectoryProcedure:
-			namespaceServiceRemoveDirectoryHandler.ServeHTTP(w, r)
-		case NamespaceServiceListDirectoryProcedure:
-			namespaceServiceListDirectoryHandler.ServeHTTP(w, r)
-		case NamespaceServiceGetEntryProcedure:
-			namespaceServiceGetEntryHandler.ServeHTTP(w, r)
-		case NamespaceServiceRenameProcedure:
-			namespaceServiceRenameHandler.ServeHTTP(w, r)
-		case NamespaceServiceChangeOwnerProcedure:
-			namespaceServiceChangeOwnerHandler.ServeHTTP(w, r)
-		case NamespaceServiceSetGrantProcedure:
-			namespaceServiceSetGrantHandler.ServeHTTP(w, r)
-		case NamespaceServiceListGrantsProcedure:
-			namespaceServiceListGrantsHandler.ServeHTTP(w, r)
-		case NamespaceServiceSetPropertiesProcedure:
-			namespaceServiceSetPropertiesHandler.ServeHTTP(w, r)
-		case NamespaceServiceSetLimitsProcedure:
-			namespaceServiceSetLimitsHandler.ServeHTTP(w, r)
-		case NamespaceServiceSetQuotaProcedure:
-			namespaceServiceSetQuotaHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedNamespaceServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedNamespaceServiceHandler struct{}
 
 func (UnimplementedNamespaceServiceHandler) MakeDirectory(context.Context, *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.MakeDirectory is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.MakeDirectory is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) RemoveDirectory(context.Context, *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.RemoveDirectory is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.RemoveDirectory is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) ListDirectory(context.Context, *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.ListDirectory is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.ListDirectory is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) GetEntry(context.Context, *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.GetEntry is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.GetEntry is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) Rename(context.Context, *atollv1.RenameRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.Rename is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.Rename is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) ChangeOwner(context.Context, *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.ChangeOwner is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.ChangeOwner is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) SetGrant(context.Context, *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetGrant is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.SetGrant is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) ListGrants(context.Context, *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.ListGrants is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.ListGrants is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) SetProperties(context.Context, *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetProperties is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.SetProperties is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) SetLimits(context.Context, *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetLimits is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.SetLimits is not implemented")
 }
 
 func (UnimplementedNamespaceServiceHandler) SetQuota(context.Context, *atollv1.SetQuotaRequest) (*atollv1.Quota, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetQuota is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.NamespaceService.SetQuota is not implemented")
 }
+
+type namespaceServiceClient struct {
+	client *connect.Client
+}
+
+func (c *namespaceServiceClient) MakeDirectory(ctx context.Context, req *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, namespaceServiceMakeDirectorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) RemoveDirectory(ctx context.Context, req *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error) {
+	var res atollv1.RemoveDirectoryResponse
+	if err := c.client.CallUnary(ctx, namespaceServiceRemoveDirectorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) ListDirectory(ctx context.Context, req *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error) {
+	var res atollv1.ListDirectoryResponse
+	if err := c.client.CallUnary(ctx, namespaceServiceListDirectorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) GetEntry(ctx context.Context, req *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, namespaceServiceGetEntrySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) Rename(ctx context.Context, req *atollv1.RenameRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, namespaceServiceRenameSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) ChangeOwner(ctx context.Context, req *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, namespaceServiceChangeOwnerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) SetGrant(ctx context.Context, req *atollv1.SetGrantRequest) (*atollv1.Grant, error) {
+	var res atollv1.Grant
+	if err := c.client.CallUnary(ctx, namespaceServiceSetGrantSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) ListGrants(ctx context.Context, req *atollv1.ListGrantsRequest) (*atollv1.ListGrantsResponse, error) {
+	var res atollv1.ListGrantsResponse
+	if err := c.client.CallUnary(ctx, namespaceServiceListGrantsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) SetProperties(ctx context.Context, req *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, namespaceServiceSetPropertiesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) SetLimits(ctx context.Context, req *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
+	var res atollv1.Limits
+	if err := c.client.CallUnary(ctx, namespaceServiceSetLimitsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *namespaceServiceClient) SetQuota(ctx context.Context, req *atollv1.SetQuotaRequest) (*atollv1.Quota, error) {
+	var res atollv1.Quota
+	if err := c.client.CallUnary(ctx, namespaceServiceSetQuotaSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type namespaceServiceHandler struct{ svc NamespaceServiceHandler }
+
+func (h namespaceServiceHandler) makeDirectory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.MakeDirectoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.MakeDirectory(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) removeDirectory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveDirectoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveDirectory(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) listDirectory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListDirectoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListDirectory(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) getEntry(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetEntryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetEntry(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) rename(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RenameRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Rename(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) changeOwner(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ChangeOwnerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ChangeOwner(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) setGrant(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetGrantRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetGrant(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) listGrants(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListGrantsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListGrants(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) setProperties(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetPropertiesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetProperties(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) setLimits(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetLimitsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetLimits(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h namespaceServiceHandler) setQuota(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetQuotaRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetQuota(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	trashServiceMoveToTrashSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TrashService").Methods().ByName("MoveToTrash"),
+			Procedure:  TrashServiceMoveToTrashProcedure,
+		}
+	})
+	trashServiceListTrashSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TrashService").Methods().ByName("ListTrash"),
+			Procedure:  TrashServiceListTrashProcedure,
+		}
+	})
+	trashServiceRestoreTrashSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TrashService").Methods().ByName("RestoreTrash"),
+			Procedure:  TrashServiceRestoreTrashProcedure,
+		}
+	})
+	trashServicePurgeTrashSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TrashService").Methods().ByName("PurgeTrash"),
+			Procedure:  TrashServicePurgeTrashProcedure,
+		}
+	})
+)
 
 // TrashServiceClient is a client for the atoll.v1.TrashService service.
 type TrashServiceClient interface {
@@ -3476,86 +3811,10 @@ type TrashServiceClient interface {
 	PurgeTrash(context.Context, *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error)
 }
 
-// NewTrashServiceClient constructs a client for the atoll.v1.TrashService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewTrashServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TrashServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	trashServiceMethods := atollv1.File_atoll_proto.Services().ByName("TrashService").Methods()
-	return &trashServiceClient{
-		moveToTrash: connect.NewClient[atollv1.MoveToTrashRequest, atollv1.TrashEntry](
-			httpClient,
-			baseURL+TrashServiceMoveToTrashProcedure,
-			connect.WithSchema(trashServiceMethods.ByName("MoveToTrash")),
-			connect.WithClientOptions(opts...),
-		),
-		listTrash: connect.NewClient[atollv1.ListTrashRequest, atollv1.ListTrashResponse](
-			httpClient,
-			baseURL+TrashServiceListTrashProcedure,
-			connect.WithSchema(trashServiceMethods.ByName("ListTrash")),
-			connect.WithClientOptions(opts...),
-		),
-		restoreTrash: connect.NewClient[atollv1.RestoreTrashRequest, atollv1.Entry](
-			httpClient,
-			baseURL+TrashServiceRestoreTrashProcedure,
-			connect.WithSchema(trashServiceMethods.ByName("RestoreTrash")),
-			connect.WithClientOptions(opts...),
-		),
-		purgeTrash: connect.NewClient[atollv1.PurgeTrashRequest, atollv1.PurgeTrashResponse](
-			httpClient,
-			baseURL+TrashServicePurgeTrashProcedure,
-			connect.WithSchema(trashServiceMethods.ByName("PurgeTrash")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// trashServiceClient implements TrashServiceClient.
-type trashServiceClient struct {
-	moveToTrash  *connect.Client[atollv1.MoveToTrashRequest, atollv1.TrashEntry]
-	listTrash    *connect.Client[atollv1.ListTrashRequest, atollv1.ListTrashResponse]
-	restoreTrash *connect.Client[atollv1.RestoreTrashRequest, atollv1.Entry]
-	purgeTrash   *connect.Client[atollv1.PurgeTrashRequest, atollv1.PurgeTrashResponse]
-}
-
-// MoveToTrash calls atoll.v1.TrashService.MoveToTrash.
-func (c *trashServiceClient) MoveToTrash(ctx context.Context, req *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
-	response, err := c.moveToTrash.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListTrash calls atoll.v1.TrashService.ListTrash.
-func (c *trashServiceClient) ListTrash(ctx context.Context, req *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error) {
-	response, err := c.listTrash.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RestoreTrash calls atoll.v1.TrashService.RestoreTrash.
-func (c *trashServiceClient) RestoreTrash(ctx context.Context, req *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
-	response, err := c.restoreTrash.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// PurgeTrash calls atoll.v1.TrashService.PurgeTrash.
-func (c *trashServiceClient) PurgeTrash(ctx context.Context, req *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error) {
-	response, err := c.purgeTrash.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewTrashServiceClient constructs a client for the atoll.v1.TrashService service. Multiple service
+// clients may share a single connect.Client.
+func NewTrashServiceClient(client *connect.Client) TrashServiceClient {
+	return &trashServiceClient{client: client}
 }
 
 // TrashServiceHandler is an implementation of the atoll.v1.TrashService service.
@@ -3567,71 +3826,166 @@ type TrashServiceHandler interface {
 	PurgeTrash(context.Context, *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error)
 }
 
-// NewTrashServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewTrashServiceHandler(svc TrashServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	trashServiceMethods := atollv1.File_atoll_proto.Services().ByName("TrashService").Methods()
-	trashServiceMoveToTrashHandler := connect.NewUnaryHandlerSimple(
-		TrashServiceMoveToTrashProcedure,
-		svc.MoveToTrash,
-		connect.WithSchema(trashServiceMethods.ByName("MoveToTrash")),
-		connect.WithHandlerOptions(opts...),
+// RegisterTrashServiceHandler registers svc as the atoll.v1.TrashService implementation on server.
+func RegisterTrashServiceHandler(server *connect.Server, svc TrashServiceHandler) {
+	adapter := trashServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: trashServiceMoveToTrashSpec(), Handler: adapter.moveToTrash},
+		connect.Method{Spec: trashServiceListTrashSpec(), Handler: adapter.listTrash},
+		connect.Method{Spec: trashServiceRestoreTrashSpec(), Handler: adapter.restoreTrash},
+		connect.Method{Spec: trashServicePurgeTrashSpec(), Handler: adapter.purgeTrash},
 	)
-	trashServiceListTrashHandler := connect.NewUnaryHandlerSimple(
-		TrashServiceListTrashProcedure,
-		svc.ListTrash,
-		connect.WithSchema(trashServiceMethods.ByName("ListTrash")),
-		connect.WithHandlerOptions(opts...),
-	)
-	trashServiceRestoreTrashHandler := connect.NewUnaryHandlerSimple(
-		TrashServiceRestoreTrashProcedure,
-		svc.RestoreTrash,
-		connect.WithSchema(trashServiceMethods.ByName("RestoreTrash")),
-		connect.WithHandlerOptions(opts...),
-	)
-	trashServicePurgeTrashHandler := connect.NewUnaryHandlerSimple(
-		TrashServicePurgeTrashProcedure,
-		svc.PurgeTrash,
-		connect.WithSchema(trashServiceMethods.ByName("PurgeTrash")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.TrashService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case TrashServiceMoveToTrashProcedure:
-			trashServiceMoveToTrashHandler.ServeHTTP(w, r)
-		case TrashServiceListTrashProcedure:
-			trashServiceListTrashHandler.ServeHTTP(w, r)
-		case TrashServiceRestoreTrashProcedure:
-			trashServiceRestoreTrashHandler.ServeHTTP(w, r)
-		case TrashServicePurgeTrashProcedure:
-			trashServicePurgeTrashHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedTrashServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedTrashServiceHandler struct{}
 
 func (UnimplementedTrashServiceHandler) MoveToTrash(context.Context, *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TrashService.MoveToTrash is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TrashService.MoveToTrash is not implemented")
 }
 
 func (UnimplementedTrashServiceHandler) ListTrash(context.Context, *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TrashService.ListTrash is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TrashService.ListTrash is not implemented")
 }
 
 func (UnimplementedTrashServiceHandler) RestoreTrash(context.Context, *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TrashService.RestoreTrash is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TrashService.RestoreTrash is not implemented")
 }
 
 func (UnimplementedTrashServiceHandler) PurgeTrash(context.Context, *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TrashService.PurgeTrash is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TrashService.PurgeTrash is not implemented")
 }
+
+type trashServiceClient struct {
+	client *connect.Client
+}
+
+func (c *trashServiceClient) MoveToTrash(ctx context.Context, req *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
+	var res atollv1.TrashEntry
+	if err := c.client.CallUnary(ctx, trashServiceMoveToTrashSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *trashServiceClient) ListTrash(ctx context.Context, req *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error) {
+	var res atollv1.ListTrashResponse
+	if err := c.client.CallUnary(ctx, trashServiceListTrashSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *trashServiceClient) RestoreTrash(ctx context.Context, req *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
+	var res atollv1.Entry
+	if err := c.client.CallUnary(ctx, trashServiceRestoreTrashSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *trashServiceClient) PurgeTrash(ctx context.Context, req *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error) {
+	var res atollv1.PurgeTrashResponse
+	if err := c.client.CallUnary(ctx, trashServicePurgeTrashSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type trashServiceHandler struct{ svc TrashServiceHandler }
+
+func (h trashServiceHandler) moveToTrash(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.MoveToTrashRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.MoveToTrash(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h trashServiceHandler) listTrash(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListTrashRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTrash(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h trashServiceHandler) restoreTrash(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RestoreTrashRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RestoreTrash(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h trashServiceHandler) purgeTrash(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.PurgeTrashRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PurgeTrash(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	userServiceCreateUserSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("CreateUser"),
+			Procedure:  UserServiceCreateUserProcedure,
+		}
+	})
+	userServiceListUsersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("ListUsers"),
+			Procedure:  UserServiceListUsersProcedure,
+		}
+	})
+	userServiceUpdateUserSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("UpdateUser"),
+			Procedure:  UserServiceUpdateUserProcedure,
+		}
+	})
+	userServiceDeleteUserSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("DeleteUser"),
+			Procedure:  UserServiceDeleteUserProcedure,
+		}
+	})
+	userServiceAuthenticateSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("Authenticate"),
+			Procedure:  UserServiceAuthenticateProcedure,
+		}
+	})
+	userServiceCertifyUserSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("UserService").Methods().ByName("CertifyUser"),
+			Procedure:  UserServiceCertifyUserProcedure,
+		}
+	})
+)
 
 // UserServiceClient is a client for the atoll.v1.UserService service.
 type UserServiceClient interface {
@@ -3647,118 +4001,10 @@ type UserServiceClient interface {
 	CertifyUser(context.Context, *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error)
 }
 
-// NewUserServiceClient constructs a client for the atoll.v1.UserService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewUserServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) UserServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	userServiceMethods := atollv1.File_atoll_proto.Services().ByName("UserService").Methods()
-	return &userServiceClient{
-		createUser: connect.NewClient[atollv1.CreateUserRequest, atollv1.User](
-			httpClient,
-			baseURL+UserServiceCreateUserProcedure,
-			connect.WithSchema(userServiceMethods.ByName("CreateUser")),
-			connect.WithClientOptions(opts...),
-		),
-		listUsers: connect.NewClient[atollv1.ListUsersRequest, atollv1.ListUsersResponse](
-			httpClient,
-			baseURL+UserServiceListUsersProcedure,
-			connect.WithSchema(userServiceMethods.ByName("ListUsers")),
-			connect.WithClientOptions(opts...),
-		),
-		updateUser: connect.NewClient[atollv1.UpdateUserRequest, atollv1.User](
-			httpClient,
-			baseURL+UserServiceUpdateUserProcedure,
-			connect.WithSchema(userServiceMethods.ByName("UpdateUser")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteUser: connect.NewClient[atollv1.DeleteUserRequest, atollv1.DeleteUserResponse](
-			httpClient,
-			baseURL+UserServiceDeleteUserProcedure,
-			connect.WithSchema(userServiceMethods.ByName("DeleteUser")),
-			connect.WithClientOptions(opts...),
-		),
-		authenticate: connect.NewClient[atollv1.AuthenticateRequest, atollv1.User](
-			httpClient,
-			baseURL+UserServiceAuthenticateProcedure,
-			connect.WithSchema(userServiceMethods.ByName("Authenticate")),
-			connect.WithClientOptions(opts...),
-		),
-		certifyUser: connect.NewClient[atollv1.CertifyUserRequest, atollv1.CertifyUserResponse](
-			httpClient,
-			baseURL+UserServiceCertifyUserProcedure,
-			connect.WithSchema(userServiceMethods.ByName("CertifyUser")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// userServiceClient implements UserServiceClient.
-type userServiceClient struct {
-	createUser   *connect.Client[atollv1.CreateUserRequest, atollv1.User]
-	listUsers    *connect.Client[atollv1.ListUsersRequest, atollv1.ListUsersResponse]
-	updateUser   *connect.Client[atollv1.UpdateUserRequest, atollv1.User]
-	deleteUser   *connect.Client[atollv1.DeleteUserRequest, atollv1.DeleteUserResponse]
-	authenticate *connect.Client[atollv1.AuthenticateRequest, atollv1.User]
-	certifyUser  *connect.Client[atollv1.CertifyUserRequest, atollv1.CertifyUserResponse]
-}
-
-// CreateUser calls atoll.v1.UserService.CreateUser.
-func (c *userServiceClient) CreateUser(ctx context.Context, req *atollv1.CreateUserRequest) (*atollv1.User, error) {
-	response, err := c.createUser.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListUsers calls atoll.v1.UserService.ListUsers.
-func (c *userServiceClient) ListUsers(ctx context.Context, req *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error) {
-	response, err := c.listUsers.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// UpdateUser calls atoll.v1.UserService.UpdateUser.
-func (c *userServiceClient) UpdateUser(ctx context.Context, req *atollv1.UpdateUserRequest) (*atollv1.User, error) {
-	response, err := c.updateUser.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// DeleteUser calls atoll.v1.UserService.DeleteUser.
-func (c *userServiceClient) DeleteUser(ctx context.Context, req *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
-	response, err := c.deleteUser.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Authenticate calls atoll.v1.UserService.Authenticate.
-func (c *userServiceClient) Authenticate(ctx context.Context, req *atollv1.AuthenticateRequest) (*atollv1.User, error) {
-	response, err := c.authenticate.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CertifyUser calls atoll.v1.UserService.CertifyUser.
-func (c *userServiceClient) CertifyUser(ctx context.Context, req *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
-	response, err := c.certifyUser.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewUserServiceClient constructs a client for the atoll.v1.UserService service. Multiple service
+// clients may share a single connect.Client.
+func NewUserServiceClient(client *connect.Client) UserServiceClient {
+	return &userServiceClient{client: client}
 }
 
 // UserServiceHandler is an implementation of the atoll.v1.UserService service.
@@ -3775,95 +4021,202 @@ type UserServiceHandler interface {
 	CertifyUser(context.Context, *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error)
 }
 
-// NewUserServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewUserServiceHandler(svc UserServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	userServiceMethods := atollv1.File_atoll_proto.Services().ByName("UserService").Methods()
-	userServiceCreateUserHandler := connect.NewUnaryHandlerSimple(
-		UserServiceCreateUserProcedure,
-		svc.CreateUser,
-		connect.WithSchema(userServiceMethods.ByName("CreateUser")),
-		connect.WithHandlerOptions(opts...),
+// RegisterUserServiceHandler registers svc as the atoll.v1.UserService implementation on server.
+func RegisterUserServiceHandler(server *connect.Server, svc UserServiceHandler) {
+	adapter := userServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: userServiceCreateUserSpec(), Handler: adapter.createUser},
+		connect.Method{Spec: userServiceListUsersSpec(), Handler: adapter.listUsers},
+		connect.Method{Spec: userServiceUpdateUserSpec(), Handler: adapter.updateUser},
+		connect.Method{Spec: userServiceDeleteUserSpec(), Handler: adapter.deleteUser},
+		connect.Method{Spec: userServiceAuthenticateSpec(), Handler: adapter.authenticate},
+		connect.Method{Spec: userServiceCertifyUserSpec(), Handler: adapter.certifyUser},
 	)
-	userServiceListUsersHandler := connect.NewUnaryHandlerSimple(
-		UserServiceListUsersProcedure,
-		svc.ListUsers,
-		connect.WithSchema(userServiceMethods.ByName("ListUsers")),
-		connect.WithHandlerOptions(opts...),
-	)
-	userServiceUpdateUserHandler := connect.NewUnaryHandlerSimple(
-		UserServiceUpdateUserProcedure,
-		svc.UpdateUser,
-		connect.WithSchema(userServiceMethods.ByName("UpdateUser")),
-		connect.WithHandlerOptions(opts...),
-	)
-	userServiceDeleteUserHandler := connect.NewUnaryHandlerSimple(
-		UserServiceDeleteUserProcedure,
-		svc.DeleteUser,
-		connect.WithSchema(userServiceMethods.ByName("DeleteUser")),
-		connect.WithHandlerOptions(opts...),
-	)
-	userServiceAuthenticateHandler := connect.NewUnaryHandlerSimple(
-		UserServiceAuthenticateProcedure,
-		svc.Authenticate,
-		connect.WithSchema(userServiceMethods.ByName("Authenticate")),
-		connect.WithHandlerOptions(opts...),
-	)
-	userServiceCertifyUserHandler := connect.NewUnaryHandlerSimple(
-		UserServiceCertifyUserProcedure,
-		svc.CertifyUser,
-		connect.WithSchema(userServiceMethods.ByName("CertifyUser")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.UserService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case UserServiceCreateUserProcedure:
-			userServiceCreateUserHandler.ServeHTTP(w, r)
-		case UserServiceListUsersProcedure:
-			userServiceListUsersHandler.ServeHTTP(w, r)
-		case UserServiceUpdateUserProcedure:
-			userServiceUpdateUserHandler.ServeHTTP(w, r)
-		case UserServiceDeleteUserProcedure:
-			userServiceDeleteUserHandler.ServeHTTP(w, r)
-		case UserServiceAuthenticateProcedure:
-			userServiceAuthenticateHandler.ServeHTTP(w, r)
-		case UserServiceCertifyUserProcedure:
-			userServiceCertifyUserHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedUserServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedUserServiceHandler struct{}
 
 func (UnimplementedUserServiceHandler) CreateUser(context.Context, *atollv1.CreateUserRequest) (*atollv1.User, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.CreateUser is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.CreateUser is not implemented")
 }
 
 func (UnimplementedUserServiceHandler) ListUsers(context.Context, *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.ListUsers is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.ListUsers is not implemented")
 }
 
 func (UnimplementedUserServiceHandler) UpdateUser(context.Context, *atollv1.UpdateUserRequest) (*atollv1.User, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.UpdateUser is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.UpdateUser is not implemented")
 }
 
 func (UnimplementedUserServiceHandler) DeleteUser(context.Context, *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.DeleteUser is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.DeleteUser is not implemented")
 }
 
 func (UnimplementedUserServiceHandler) Authenticate(context.Context, *atollv1.AuthenticateRequest) (*atollv1.User, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.Authenticate is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.Authenticate is not implemented")
 }
 
 func (UnimplementedUserServiceHandler) CertifyUser(context.Context, *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.UserService.CertifyUser is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.UserService.CertifyUser is not implemented")
 }
+
+type userServiceClient struct {
+	client *connect.Client
+}
+
+func (c *userServiceClient) CreateUser(ctx context.Context, req *atollv1.CreateUserRequest) (*atollv1.User, error) {
+	var res atollv1.User
+	if err := c.client.CallUnary(ctx, userServiceCreateUserSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *userServiceClient) ListUsers(ctx context.Context, req *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error) {
+	var res atollv1.ListUsersResponse
+	if err := c.client.CallUnary(ctx, userServiceListUsersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *userServiceClient) UpdateUser(ctx context.Context, req *atollv1.UpdateUserRequest) (*atollv1.User, error) {
+	var res atollv1.User
+	if err := c.client.CallUnary(ctx, userServiceUpdateUserSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *userServiceClient) DeleteUser(ctx context.Context, req *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
+	var res atollv1.DeleteUserResponse
+	if err := c.client.CallUnary(ctx, userServiceDeleteUserSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *userServiceClient) Authenticate(ctx context.Context, req *atollv1.AuthenticateRequest) (*atollv1.User, error) {
+	var res atollv1.User
+	if err := c.client.CallUnary(ctx, userServiceAuthenticateSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *userServiceClient) CertifyUser(ctx context.Context, req *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
+	var res atollv1.CertifyUserResponse
+	if err := c.client.CallUnary(ctx, userServiceCertifyUserSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type userServiceHandler struct{ svc UserServiceHandler }
+
+func (h userServiceHandler) createUser(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateUserRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateUser(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h userServiceHandler) listUsers(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListUsersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListUsers(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h userServiceHandler) updateUser(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.UpdateUserRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateUser(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h userServiceHandler) deleteUser(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DeleteUserRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteUser(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h userServiceHandler) authenticate(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AuthenticateRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Authenticate(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h userServiceHandler) certifyUser(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CertifyUserRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CertifyUser(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	signOnServiceGetIdentityProviderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods().ByName("GetIdentityProvider"),
+			Procedure:  SignOnServiceGetIdentityProviderProcedure,
+		}
+	})
+	signOnServiceSetIdentityProviderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods().ByName("SetIdentityProvider"),
+			Procedure:  SignOnServiceSetIdentityProviderProcedure,
+		}
+	})
+	signOnServiceRemoveIdentityProviderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods().ByName("RemoveIdentityProvider"),
+			Procedure:  SignOnServiceRemoveIdentityProviderProcedure,
+		}
+	})
+	signOnServiceEndLoginsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods().ByName("EndLogins"),
+			Procedure:  SignOnServiceEndLoginsProcedure,
+		}
+	})
+)
 
 // SignOnServiceClient is a client for the atoll.v1.SignOnService service.
 type SignOnServiceClient interface {
@@ -3877,86 +4230,10 @@ type SignOnServiceClient interface {
 	EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error)
 }
 
-// NewSignOnServiceClient constructs a client for the atoll.v1.SignOnService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewSignOnServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SignOnServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	signOnServiceMethods := atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods()
-	return &signOnServiceClient{
-		getIdentityProvider: connect.NewClient[atollv1.GetIdentityProviderRequest, atollv1.IdentityProvider](
-			httpClient,
-			baseURL+SignOnServiceGetIdentityProviderProcedure,
-			connect.WithSchema(signOnServiceMethods.ByName("GetIdentityProvider")),
-			connect.WithClientOptions(opts...),
-		),
-		setIdentityProvider: connect.NewClient[atollv1.SetIdentityProviderRequest, atollv1.IdentityProvider](
-			httpClient,
-			baseURL+SignOnServiceSetIdentityProviderProcedure,
-			connect.WithSchema(signOnServiceMethods.ByName("SetIdentityProvider")),
-			connect.WithClientOptions(opts...),
-		),
-		removeIdentityProvider: connect.NewClient[atollv1.RemoveIdentityProviderRequest, atollv1.RemoveIdentityProviderResponse](
-			httpClient,
-			baseURL+SignOnServiceRemoveIdentityProviderProcedure,
-			connect.WithSchema(signOnServiceMethods.ByName("RemoveIdentityProvider")),
-			connect.WithClientOptions(opts...),
-		),
-		endLogins: connect.NewClient[atollv1.EndLoginsRequest, atollv1.EndLoginsResponse](
-			httpClient,
-			baseURL+SignOnServiceEndLoginsProcedure,
-			connect.WithSchema(signOnServiceMethods.ByName("EndLogins")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// signOnServiceClient implements SignOnServiceClient.
-type signOnServiceClient struct {
-	getIdentityProvider    *connect.Client[atollv1.GetIdentityProviderRequest, atollv1.IdentityProvider]
-	setIdentityProvider    *connect.Client[atollv1.SetIdentityProviderRequest, atollv1.IdentityProvider]
-	removeIdentityProvider *connect.Client[atollv1.RemoveIdentityProviderRequest, atollv1.RemoveIdentityProviderResponse]
-	endLogins              *connect.Client[atollv1.EndLoginsRequest, atollv1.EndLoginsResponse]
-}
-
-// GetIdentityProvider calls atoll.v1.SignOnService.GetIdentityProvider.
-func (c *signOnServiceClient) GetIdentityProvider(ctx context.Context, req *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
-	response, err := c.getIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetIdentityProvider calls atoll.v1.SignOnService.SetIdentityProvider.
-func (c *signOnServiceClient) SetIdentityProvider(ctx context.Context, req *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
-	response, err := c.setIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveIdentityProvider calls atoll.v1.SignOnService.RemoveIdentityProvider.
-func (c *signOnServiceClient) RemoveIdentityProvider(ctx context.Context, req *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error) {
-	response, err := c.removeIdentityProvider.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// EndLogins calls atoll.v1.SignOnService.EndLogins.
-func (c *signOnServiceClient) EndLogins(ctx context.Context, req *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
-	response, err := c.endLogins.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewSignOnServiceClient constructs a client for the atoll.v1.SignOnService service. Multiple
+// service clients may share a single connect.Client.
+func NewSignOnServiceClient(client *connect.Client) SignOnServiceClient {
+	return &signOnServiceClient{client: client}
 }
 
 // SignOnServiceHandler is an implementation of the atoll.v1.SignOnService service.
@@ -3971,71 +4248,146 @@ type SignOnServiceHandler interface {
 	EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error)
 }
 
-// NewSignOnServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewSignOnServiceHandler(svc SignOnServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	signOnServiceMethods := atollv1.File_atoll_proto.Services().ByName("SignOnService").Methods()
-	signOnServiceGetIdentityProviderHandler := connect.NewUnaryHandlerSimple(
-		SignOnServiceGetIdentityProviderProcedure,
-		svc.GetIdentityProvider,
-		connect.WithSchema(signOnServiceMethods.ByName("GetIdentityProvider")),
-		connect.WithHandlerOptions(opts...),
+// RegisterSignOnServiceHandler registers svc as the atoll.v1.SignOnService implementation on
+// server.
+func RegisterSignOnServiceHandler(server *connect.Server, svc SignOnServiceHandler) {
+	adapter := signOnServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: signOnServiceGetIdentityProviderSpec(), Handler: adapter.getIdentityProvider},
+		connect.Method{Spec: signOnServiceSetIdentityProviderSpec(), Handler: adapter.setIdentityProvider},
+		connect.Method{Spec: signOnServiceRemoveIdentityProviderSpec(), Handler: adapter.removeIdentityProvider},
+		connect.Method{Spec: signOnServiceEndLoginsSpec(), Handler: adapter.endLogins},
 	)
-	signOnServiceSetIdentityProviderHandler := connect.NewUnaryHandlerSimple(
-		SignOnServiceSetIdentityProviderProcedure,
-		svc.SetIdentityProvider,
-		connect.WithSchema(signOnServiceMethods.ByName("SetIdentityProvider")),
-		connect.WithHandlerOptions(opts...),
-	)
-	signOnServiceRemoveIdentityProviderHandler := connect.NewUnaryHandlerSimple(
-		SignOnServiceRemoveIdentityProviderProcedure,
-		svc.RemoveIdentityProvider,
-		connect.WithSchema(signOnServiceMethods.ByName("RemoveIdentityProvider")),
-		connect.WithHandlerOptions(opts...),
-	)
-	signOnServiceEndLoginsHandler := connect.NewUnaryHandlerSimple(
-		SignOnServiceEndLoginsProcedure,
-		svc.EndLogins,
-		connect.WithSchema(signOnServiceMethods.ByName("EndLogins")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.SignOnService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case SignOnServiceGetIdentityProviderProcedure:
-			signOnServiceGetIdentityProviderHandler.ServeHTTP(w, r)
-		case SignOnServiceSetIdentityProviderProcedure:
-			signOnServiceSetIdentityProviderHandler.ServeHTTP(w, r)
-		case SignOnServiceRemoveIdentityProviderProcedure:
-			signOnServiceRemoveIdentityProviderHandler.ServeHTTP(w, r)
-		case SignOnServiceEndLoginsProcedure:
-			signOnServiceEndLoginsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedSignOnServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedSignOnServiceHandler struct{}
 
 func (UnimplementedSignOnServiceHandler) GetIdentityProvider(context.Context, *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.GetIdentityProvider is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.SignOnService.GetIdentityProvider is not implemented")
 }
 
 func (UnimplementedSignOnServiceHandler) SetIdentityProvider(context.Context, *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.SetIdentityProvider is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.SignOnService.SetIdentityProvider is not implemented")
 }
 
 func (UnimplementedSignOnServiceHandler) RemoveIdentityProvider(context.Context, *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.RemoveIdentityProvider is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.SignOnService.RemoveIdentityProvider is not implemented")
 }
 
 func (UnimplementedSignOnServiceHandler) EndLogins(context.Context, *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.SignOnService.EndLogins is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.SignOnService.EndLogins is not implemented")
 }
+
+type signOnServiceClient struct {
+	client *connect.Client
+}
+
+func (c *signOnServiceClient) GetIdentityProvider(ctx context.Context, req *atollv1.GetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	var res atollv1.IdentityProvider
+	if err := c.client.CallUnary(ctx, signOnServiceGetIdentityProviderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *signOnServiceClient) SetIdentityProvider(ctx context.Context, req *atollv1.SetIdentityProviderRequest) (*atollv1.IdentityProvider, error) {
+	var res atollv1.IdentityProvider
+	if err := c.client.CallUnary(ctx, signOnServiceSetIdentityProviderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *signOnServiceClient) RemoveIdentityProvider(ctx context.Context, req *atollv1.RemoveIdentityProviderRequest) (*atollv1.RemoveIdentityProviderResponse, error) {
+	var res atollv1.RemoveIdentityProviderResponse
+	if err := c.client.CallUnary(ctx, signOnServiceRemoveIdentityProviderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *signOnServiceClient) EndLogins(ctx context.Context, req *atollv1.EndLoginsRequest) (*atollv1.EndLoginsResponse, error) {
+	var res atollv1.EndLoginsResponse
+	if err := c.client.CallUnary(ctx, signOnServiceEndLoginsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type signOnServiceHandler struct{ svc SignOnServiceHandler }
+
+func (h signOnServiceHandler) getIdentityProvider(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetIdentityProviderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetIdentityProvider(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h signOnServiceHandler) setIdentityProvider(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetIdentityProviderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetIdentityProvider(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h signOnServiceHandler) removeIdentityProvider(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveIdentityProviderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveIdentityProvider(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h signOnServiceHandler) endLogins(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.EndLoginsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.EndLogins(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	taskServiceListTasksSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TaskService").Methods().ByName("ListTasks"),
+			Procedure:  TaskServiceListTasksProcedure,
+		}
+	})
+	taskServiceGetTaskSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TaskService").Methods().ByName("GetTask"),
+			Procedure:  TaskServiceGetTaskProcedure,
+		}
+	})
+	taskServiceCancelTaskSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("TaskService").Methods().ByName("CancelTask"),
+			Procedure:  TaskServiceCancelTaskProcedure,
+		}
+	})
+)
 
 // TaskServiceClient is a client for the atoll.v1.TaskService service.
 type TaskServiceClient interface {
@@ -4044,70 +4396,10 @@ type TaskServiceClient interface {
 	CancelTask(context.Context, *atollv1.CancelTaskRequest) (*atollv1.Task, error)
 }
 
-// NewTaskServiceClient constructs a client for the atoll.v1.TaskService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewTaskServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TaskServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	taskServiceMethods := atollv1.File_atoll_proto.Services().ByName("TaskService").Methods()
-	return &taskServiceClient{
-		listTasks: connect.NewClient[atollv1.ListTasksRequest, atollv1.ListTasksResponse](
-			httpClient,
-			baseURL+TaskServiceListTasksProcedure,
-			connect.WithSchema(taskServiceMethods.ByName("ListTasks")),
-			connect.WithClientOptions(opts...),
-		),
-		getTask: connect.NewClient[atollv1.GetTaskRequest, atollv1.Task](
-			httpClient,
-			baseURL+TaskServiceGetTaskProcedure,
-			connect.WithSchema(taskServiceMethods.ByName("GetTask")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelTask: connect.NewClient[atollv1.CancelTaskRequest, atollv1.Task](
-			httpClient,
-			baseURL+TaskServiceCancelTaskProcedure,
-			connect.WithSchema(taskServiceMethods.ByName("CancelTask")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// taskServiceClient implements TaskServiceClient.
-type taskServiceClient struct {
-	listTasks  *connect.Client[atollv1.ListTasksRequest, atollv1.ListTasksResponse]
-	getTask    *connect.Client[atollv1.GetTaskRequest, atollv1.Task]
-	cancelTask *connect.Client[atollv1.CancelTaskRequest, atollv1.Task]
-}
-
-// ListTasks calls atoll.v1.TaskService.ListTasks.
-func (c *taskServiceClient) ListTasks(ctx context.Context, req *atollv1.ListTasksRequest) (*atollv1.ListTasksResponse, error) {
-	response, err := c.listTasks.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetTask calls atoll.v1.TaskService.GetTask.
-func (c *taskServiceClient) GetTask(ctx context.Context, req *atollv1.GetTaskRequest) (*atollv1.Task, error) {
-	response, err := c.getTask.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CancelTask calls atoll.v1.TaskService.CancelTask.
-func (c *taskServiceClient) CancelTask(ctx context.Context, req *atollv1.CancelTaskRequest) (*atollv1.Task, error) {
-	response, err := c.cancelTask.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewTaskServiceClient constructs a client for the atoll.v1.TaskService service. Multiple service
+// clients may share a single connect.Client.
+func NewTaskServiceClient(client *connect.Client) TaskServiceClient {
+	return &taskServiceClient{client: client}
 }
 
 // TaskServiceHandler is an implementation of the atoll.v1.TaskService service.
@@ -4117,59 +4409,218 @@ type TaskServiceHandler interface {
 	CancelTask(context.Context, *atollv1.CancelTaskRequest) (*atollv1.Task, error)
 }
 
-// NewTaskServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewTaskServiceHandler(svc TaskServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	taskServiceMethods := atollv1.File_atoll_proto.Services().ByName("TaskService").Methods()
-	taskServiceListTasksHandler := connect.NewUnaryHandlerSimple(
-		TaskServiceListTasksProcedure,
-		svc.ListTasks,
-		connect.WithSchema(taskServiceMethods.ByName("ListTasks")),
-		connect.WithHandlerOptions(opts...),
+// RegisterTaskServiceHandler registers svc as the atoll.v1.TaskService implementation on server.
+func RegisterTaskServiceHandler(server *connect.Server, svc TaskServiceHandler) {
+	adapter := taskServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: taskServiceListTasksSpec(), Handler: adapter.listTasks},
+		connect.Method{Spec: taskServiceGetTaskSpec(), Handler: adapter.getTask},
+		connect.Method{Spec: taskServiceCancelTaskSpec(), Handler: adapter.cancelTask},
 	)
-	taskServiceGetTaskHandler := connect.NewUnaryHandlerSimple(
-		TaskServiceGetTaskProcedure,
-		svc.GetTask,
-		connect.WithSchema(taskServiceMethods.ByName("GetTask")),
-		connect.WithHandlerOptions(opts...),
-	)
-	taskServiceCancelTaskHandler := connect.NewUnaryHandlerSimple(
-		TaskServiceCancelTaskProcedure,
-		svc.CancelTask,
-		connect.WithSchema(taskServiceMethods.ByName("CancelTask")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.TaskService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case TaskServiceListTasksProcedure:
-			taskServiceListTasksHandler.ServeHTTP(w, r)
-		case TaskServiceGetTaskProcedure:
-			taskServiceGetTaskHandler.ServeHTTP(w, r)
-		case TaskServiceCancelTaskProcedure:
-			taskServiceCancelTaskHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedTaskServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedTaskServiceHandler struct{}
 
 func (UnimplementedTaskServiceHandler) ListTasks(context.Context, *atollv1.ListTasksRequest) (*atollv1.ListTasksResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TaskService.ListTasks is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TaskService.ListTasks is not implemented")
 }
 
 func (UnimplementedTaskServiceHandler) GetTask(context.Context, *atollv1.GetTaskRequest) (*atollv1.Task, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TaskService.GetTask is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TaskService.GetTask is not implemented")
 }
 
 func (UnimplementedTaskServiceHandler) CancelTask(context.Context, *atollv1.CancelTaskRequest) (*atollv1.Task, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TaskService.CancelTask is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.TaskService.CancelTask is not implemented")
 }
+
+type taskServiceClient struct {
+	client *connect.Client
+}
+
+func (c *taskServiceClient) ListTasks(ctx context.Context, req *atollv1.ListTasksRequest) (*atollv1.ListTasksResponse, error) {
+	var res atollv1.ListTasksResponse
+	if err := c.client.CallUnary(ctx, taskServiceListTasksSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *taskServiceClient) GetTask(ctx context.Context, req *atollv1.GetTaskRequest) (*atollv1.Task, error) {
+	var res atollv1.Task
+	if err := c.client.CallUnary(ctx, taskServiceGetTaskSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *taskServiceClient) CancelTask(ctx context.Context, req *atollv1.CancelTaskRequest) (*atollv1.Task, error) {
+	var res atollv1.Task
+	if err := c.client.CallUnary(ctx, taskServiceCancelTaskSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type taskServiceHandler struct{ svc TaskServiceHandler }
+
+func (h taskServiceHandler) listTasks(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListTasksRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTasks(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h taskServiceHandler) getTask(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetTaskRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetTask(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h taskServiceHandler) cancelTask(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CancelTaskRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CancelTask(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	remoteServiceAddRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("AddRemote"),
+			Procedure:  RemoteServiceAddRemoteProcedure,
+		}
+	})
+	remoteServiceCheckRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("CheckRemote"),
+			Procedure:  RemoteServiceCheckRemoteProcedure,
+		}
+	})
+	remoteServiceListRemotesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("ListRemotes"),
+			Procedure:  RemoteServiceListRemotesProcedure,
+		}
+	})
+	remoteServiceSetRemoteRateSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("SetRemoteRate"),
+			Procedure:  RemoteServiceSetRemoteRateProcedure,
+		}
+	})
+	remoteServiceRemoveRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("RemoveRemote"),
+			Procedure:  RemoteServiceRemoveRemoteProcedure,
+		}
+	})
+	remoteServiceCopyToRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("CopyToRemote"),
+			Procedure:  RemoteServiceCopyToRemoteProcedure,
+		}
+	})
+	remoteServiceSetRemoteScheduleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("SetRemoteSchedule"),
+			Procedure:  RemoteServiceSetRemoteScheduleProcedure,
+		}
+	})
+	remoteServiceListExpiringCopiesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("ListExpiringCopies"),
+			Procedure:  RemoteServiceListExpiringCopiesProcedure,
+		}
+	})
+	remoteServiceSetRemoteRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("SetRemoteRule"),
+			Procedure:  RemoteServiceSetRemoteRuleProcedure,
+		}
+	})
+	remoteServiceUpdateRemoteRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("UpdateRemoteRule"),
+			Procedure:  RemoteServiceUpdateRemoteRuleProcedure,
+		}
+	})
+	remoteServiceRemoveRemoteRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("RemoveRemoteRule"),
+			Procedure:  RemoteServiceRemoveRemoteRuleProcedure,
+		}
+	})
+	remoteServiceListRemoteRulesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("ListRemoteRules"),
+			Procedure:  RemoteServiceListRemoteRulesProcedure,
+		}
+	})
+	remoteServiceListCopiesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("ListCopies"),
+			Procedure:  RemoteServiceListCopiesProcedure,
+		}
+	})
+	remoteServiceVerifyRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("VerifyRemote"),
+			Procedure:  RemoteServiceVerifyRemoteProcedure,
+		}
+	})
+	remoteServiceSetRemoteScrubSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("SetRemoteScrub"),
+			Procedure:  RemoteServiceSetRemoteScrubProcedure,
+		}
+	})
+	remoteServiceRestoreFromRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("RestoreFromRemote"),
+			Procedure:  RemoteServiceRestoreFromRemoteProcedure,
+		}
+	})
+	remoteServicePruneRemoteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods().ByName("PruneRemote"),
+			Procedure:  RemoteServicePruneRemoteProcedure,
+		}
+	})
+)
 
 // RemoteServiceClient is a client for the atoll.v1.RemoteService service.
 type RemoteServiceClient interface {
@@ -4211,294 +4662,10 @@ type RemoteServiceClient interface {
 	PruneRemote(context.Context, *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error)
 }
 
-// NewRemoteServiceClient constructs a client for the atoll.v1.RemoteService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RemoteServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	remoteServiceMethods := atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods()
-	return &remoteServiceClient{
-		addRemote: connect.NewClient[atollv1.AddRemoteRequest, atollv1.Remote](
-			httpClient,
-			baseURL+RemoteServiceAddRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("AddRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		checkRemote: connect.NewClient[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse](
-			httpClient,
-			baseURL+RemoteServiceCheckRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("CheckRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		listRemotes: connect.NewClient[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse](
-			httpClient,
-			baseURL+RemoteServiceListRemotesProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("ListRemotes")),
-			connect.WithClientOptions(opts...),
-		),
-		setRemoteRate: connect.NewClient[atollv1.SetRemoteRateRequest, atollv1.Remote](
-			httpClient,
-			baseURL+RemoteServiceSetRemoteRateProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRate")),
-			connect.WithClientOptions(opts...),
-		),
-		removeRemote: connect.NewClient[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse](
-			httpClient,
-			baseURL+RemoteServiceRemoveRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("RemoveRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		copyToRemote: connect.NewClient[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks](
-			httpClient,
-			baseURL+RemoteServiceCopyToRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("CopyToRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		setRemoteSchedule: connect.NewClient[atollv1.SetRemoteScheduleRequest, atollv1.CopyState](
-			httpClient,
-			baseURL+RemoteServiceSetRemoteScheduleProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		listExpiringCopies: connect.NewClient[atollv1.ListExpiringCopiesRequest, atollv1.ListCopiesResponse](
-			httpClient,
-			baseURL+RemoteServiceListExpiringCopiesProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("ListExpiringCopies")),
-			connect.WithClientOptions(opts...),
-		),
-		setRemoteRule: connect.NewClient[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse](
-			httpClient,
-			baseURL+RemoteServiceSetRemoteRuleProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRule")),
-			connect.WithClientOptions(opts...),
-		),
-		updateRemoteRule: connect.NewClient[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule](
-			httpClient,
-			baseURL+RemoteServiceUpdateRemoteRuleProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("UpdateRemoteRule")),
-			connect.WithClientOptions(opts...),
-		),
-		removeRemoteRule: connect.NewClient[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse](
-			httpClient,
-			baseURL+RemoteServiceRemoveRemoteRuleProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("RemoveRemoteRule")),
-			connect.WithClientOptions(opts...),
-		),
-		listRemoteRules: connect.NewClient[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse](
-			httpClient,
-			baseURL+RemoteServiceListRemoteRulesProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("ListRemoteRules")),
-			connect.WithClientOptions(opts...),
-		),
-		listCopies: connect.NewClient[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse](
-			httpClient,
-			baseURL+RemoteServiceListCopiesProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("ListCopies")),
-			connect.WithClientOptions(opts...),
-		),
-		verifyRemote: connect.NewClient[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks](
-			httpClient,
-			baseURL+RemoteServiceVerifyRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		setRemoteScrub: connect.NewClient[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub](
-			httpClient,
-			baseURL+RemoteServiceSetRemoteScrubProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteScrub")),
-			connect.WithClientOptions(opts...),
-		),
-		restoreFromRemote: connect.NewClient[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks](
-			httpClient,
-			baseURL+RemoteServiceRestoreFromRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("RestoreFromRemote")),
-			connect.WithClientOptions(opts...),
-		),
-		pruneRemote: connect.NewClient[atollv1.PruneRemoteRequest, atollv1.RemoteTasks](
-			httpClient,
-			baseURL+RemoteServicePruneRemoteProcedure,
-			connect.WithSchema(remoteServiceMethods.ByName("PruneRemote")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// remoteServiceClient implements RemoteServiceClient.
-type remoteServiceClient struct {
-	addRemote          *connect.Client[atollv1.AddRemoteRequest, atollv1.Remote]
-	checkRemote        *connect.Client[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse]
-	listRemotes        *connect.Client[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse]
-	setRemoteRate      *connect.Client[atollv1.SetRemoteRateRequest, atollv1.Remote]
-	removeRemote       *connect.Client[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse]
-	copyToRemote       *connect.Client[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks]
-	setRemoteSchedule  *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
-	listExpiringCopies *connect.Client[atollv1.ListExpiringCopiesRequest, atollv1.ListCopiesResponse]
-	setRemoteRule      *connect.Client[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse]
-	updateRemoteRule   *connect.Client[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule]
-	removeRemoteRule   *connect.Client[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse]
-	listRemoteRules    *connect.Client[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse]
-	listCopies         *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
-	verifyRemote       *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
-	setRemoteScrub     *connect.Client[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub]
-	restoreFromRemote  *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
-	pruneRemote        *connect.Client[atollv1.PruneRemoteRequest, atollv1.RemoteTasks]
-}
-
-// AddRemote calls atoll.v1.RemoteService.AddRemote.
-func (c *remoteServiceClient) AddRemote(ctx context.Context, req *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
-	response, err := c.addRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CheckRemote calls atoll.v1.RemoteService.CheckRemote.
-func (c *remoteServiceClient) CheckRemote(ctx context.Context, req *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
-	response, err := c.checkRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListRemotes calls atoll.v1.RemoteService.ListRemotes.
-func (c *remoteServiceClient) ListRemotes(ctx context.Context, req *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
-	response, err := c.listRemotes.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetRemoteRate calls atoll.v1.RemoteService.SetRemoteRate.
-func (c *remoteServiceClient) SetRemoteRate(ctx context.Context, req *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
-	response, err := c.setRemoteRate.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveRemote calls atoll.v1.RemoteService.RemoveRemote.
-func (c *remoteServiceClient) RemoveRemote(ctx context.Context, req *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
-	response, err := c.removeRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// CopyToRemote calls atoll.v1.RemoteService.CopyToRemote.
-func (c *remoteServiceClient) CopyToRemote(ctx context.Context, req *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error) {
-	response, err := c.copyToRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetRemoteSchedule calls atoll.v1.RemoteService.SetRemoteSchedule.
-func (c *remoteServiceClient) SetRemoteSchedule(ctx context.Context, req *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
-	response, err := c.setRemoteSchedule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListExpiringCopies calls atoll.v1.RemoteService.ListExpiringCopies.
-func (c *remoteServiceClient) ListExpiringCopies(ctx context.Context, req *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
-	response, err := c.listExpiringCopies.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetRemoteRule calls atoll.v1.RemoteService.SetRemoteRule.
-func (c *remoteServiceClient) SetRemoteRule(ctx context.Context, req *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
-	response, err := c.setRemoteRule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// UpdateRemoteRule calls atoll.v1.RemoteService.UpdateRemoteRule.
-func (c *remoteServiceClient) UpdateRemoteRule(ctx context.Context, req *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
-	response, err := c.updateRemoteRule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveRemoteRule calls atoll.v1.RemoteService.RemoveRemoteRule.
-func (c *remoteServiceClient) RemoveRemoteRule(ctx context.Context, req *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
-	response, err := c.removeRemoteRule.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListRemoteRules calls atoll.v1.RemoteService.ListRemoteRules.
-func (c *remoteServiceClient) ListRemoteRules(ctx context.Context, req *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
-	response, err := c.listRemoteRules.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListCopies calls atoll.v1.RemoteService.ListCopies.
-func (c *remoteServiceClient) ListCopies(ctx context.Context, req *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
-	response, err := c.listCopies.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// VerifyRemote calls atoll.v1.RemoteService.VerifyRemote.
-func (c *remoteServiceClient) VerifyRemote(ctx context.Context, req *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error) {
-	response, err := c.verifyRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetRemoteScrub calls atoll.v1.RemoteService.SetRemoteScrub.
-func (c *remoteServiceClient) SetRemoteScrub(ctx context.Context, req *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
-	response, err := c.setRemoteScrub.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RestoreFromRemote calls atoll.v1.RemoteService.RestoreFromRemote.
-func (c *remoteServiceClient) RestoreFromRemote(ctx context.Context, req *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
-	response, err := c.restoreFromRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// PruneRemote calls atoll.v1.RemoteService.PruneRemote.
-func (c *remoteServiceClient) PruneRemote(ctx context.Context, req *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error) {
-	response, err := c.pruneRemote.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewRemoteServiceClient constructs a client for the atoll.v1.RemoteService service. Multiple
+// service clients may share a single connect.Client.
+func NewRemoteServiceClient(client *connect.Client) RemoteServiceClient {
+	return &remoteServiceClient{client: client}
 }
 
 // RemoteServiceHandler is an implementation of the atoll.v1.RemoteService service.
@@ -4541,227 +4708,471 @@ type RemoteServiceHandler interface {
 	PruneRemote(context.Context, *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error)
 }
 
-// NewRemoteServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	remoteServiceMethods := atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods()
-	remoteServiceAddRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceAddRemoteProcedure,
-		svc.AddRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("AddRemote")),
-		connect.WithHandlerOptions(opts...),
+// RegisterRemoteServiceHandler registers svc as the atoll.v1.RemoteService implementation on
+// server.
+func RegisterRemoteServiceHandler(server *connect.Server, svc RemoteServiceHandler) {
+	adapter := remoteServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: remoteServiceAddRemoteSpec(), Handler: adapter.addRemote},
+		connect.Method{Spec: remoteServiceCheckRemoteSpec(), Handler: adapter.checkRemote},
+		connect.Method{Spec: remoteServiceListRemotesSpec(), Handler: adapter.listRemotes},
+		connect.Method{Spec: remoteServiceSetRemoteRateSpec(), Handler: adapter.setRemoteRate},
+		connect.Method{Spec: remoteServiceRemoveRemoteSpec(), Handler: adapter.removeRemote},
+		connect.Method{Spec: remoteServiceCopyToRemoteSpec(), Handler: adapter.copyToRemote},
+		connect.Method{Spec: remoteServiceSetRemoteScheduleSpec(), Handler: adapter.setRemoteSchedule},
+		connect.Method{Spec: remoteServiceListExpiringCopiesSpec(), Handler: adapter.listExpiringCopies},
+		connect.Method{Spec: remoteServiceSetRemoteRuleSpec(), Handler: adapter.setRemoteRule},
+		connect.Method{Spec: remoteServiceUpdateRemoteRuleSpec(), Handler: adapter.updateRemoteRule},
+		connect.Method{Spec: remoteServiceRemoveRemoteRuleSpec(), Handler: adapter.removeRemoteRule},
+		connect.Method{Spec: remoteServiceListRemoteRulesSpec(), Handler: adapter.listRemoteRules},
+		connect.Method{Spec: remoteServiceListCopiesSpec(), Handler: adapter.listCopies},
+		connect.Method{Spec: remoteServiceVerifyRemoteSpec(), Handler: adapter.verifyRemote},
+		connect.Method{Spec: remoteServiceSetRemoteScrubSpec(), Handler: adapter.setRemoteScrub},
+		connect.Method{Spec: remoteServiceRestoreFromRemoteSpec(), Handler: adapter.restoreFromRemote},
+		connect.Method{Spec: remoteServicePruneRemoteSpec(), Handler: adapter.pruneRemote},
 	)
-	remoteServiceCheckRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceCheckRemoteProcedure,
-		svc.CheckRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("CheckRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceListRemotesHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceListRemotesProcedure,
-		svc.ListRemotes,
-		connect.WithSchema(remoteServiceMethods.ByName("ListRemotes")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceSetRemoteRateHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceSetRemoteRateProcedure,
-		svc.SetRemoteRate,
-		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRate")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceRemoveRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceRemoveRemoteProcedure,
-		svc.RemoveRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("RemoveRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceCopyToRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceCopyToRemoteProcedure,
-		svc.CopyToRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("CopyToRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceSetRemoteScheduleHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceSetRemoteScheduleProcedure,
-		svc.SetRemoteSchedule,
-		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceListExpiringCopiesHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceListExpiringCopiesProcedure,
-		svc.ListExpiringCopies,
-		connect.WithSchema(remoteServiceMethods.ByName("ListExpiringCopies")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceSetRemoteRuleHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceSetRemoteRuleProcedure,
-		svc.SetRemoteRule,
-		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceUpdateRemoteRuleHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceUpdateRemoteRuleProcedure,
-		svc.UpdateRemoteRule,
-		connect.WithSchema(remoteServiceMethods.ByName("UpdateRemoteRule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceRemoveRemoteRuleHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceRemoveRemoteRuleProcedure,
-		svc.RemoveRemoteRule,
-		connect.WithSchema(remoteServiceMethods.ByName("RemoveRemoteRule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceListRemoteRulesHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceListRemoteRulesProcedure,
-		svc.ListRemoteRules,
-		connect.WithSchema(remoteServiceMethods.ByName("ListRemoteRules")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceListCopiesHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceListCopiesProcedure,
-		svc.ListCopies,
-		connect.WithSchema(remoteServiceMethods.ByName("ListCopies")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceVerifyRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceVerifyRemoteProcedure,
-		svc.VerifyRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceSetRemoteScrubHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceSetRemoteScrubProcedure,
-		svc.SetRemoteScrub,
-		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteScrub")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServiceRestoreFromRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServiceRestoreFromRemoteProcedure,
-		svc.RestoreFromRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("RestoreFromRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	remoteServicePruneRemoteHandler := connect.NewUnaryHandlerSimple(
-		RemoteServicePruneRemoteProcedure,
-		svc.PruneRemote,
-		connect.WithSchema(remoteServiceMethods.ByName("PruneRemote")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.RemoteService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case RemoteServiceAddRemoteProcedure:
-			remoteServiceAddRemoteHandler.ServeHTTP(w, r)
-		case RemoteServiceCheckRemoteProcedure:
-			remoteServiceCheckRemoteHandler.ServeHTTP(w, r)
-		case RemoteServiceListRemotesProcedure:
-			remoteServiceListRemotesHandler.ServeHTTP(w, r)
-		case RemoteServiceSetRemoteRateProcedure:
-			remoteServiceSetRemoteRateHandler.ServeHTTP(w, r)
-		case RemoteServiceRemoveRemoteProcedure:
-			remoteServiceRemoveRemoteHandler.ServeHTTP(w, r)
-		case RemoteServiceCopyToRemoteProcedure:
-			remoteServiceCopyToRemoteHandler.ServeHTTP(w, r)
-		case RemoteServiceSetRemoteScheduleProcedure:
-			remoteServiceSetRemoteScheduleHandler.ServeHTTP(w, r)
-		case RemoteServiceListExpiringCopiesProcedure:
-			remoteServiceListExpiringCopiesHandler.ServeHTTP(w, r)
-		case RemoteServiceSetRemoteRuleProcedure:
-			remoteServiceSetRemoteRuleHandler.ServeHTTP(w, r)
-		case RemoteServiceUpdateRemoteRuleProcedure:
-			remoteServiceUpdateRemoteRuleHandler.ServeHTTP(w, r)
-		case RemoteServiceRemoveRemoteRuleProcedure:
-			remoteServiceRemoveRemoteRuleHandler.ServeHTTP(w, r)
-		case RemoteServiceListRemoteRulesProcedure:
-			remoteServiceListRemoteRulesHandler.ServeHTTP(w, r)
-		case RemoteServiceListCopiesProcedure:
-			remoteServiceListCopiesHandler.ServeHTTP(w, r)
-		case RemoteServiceVerifyRemoteProcedure:
-			remoteServiceVerifyRemoteHandler.ServeHTTP(w, r)
-		case RemoteServiceSetRemoteScrubProcedure:
-			remoteServiceSetRemoteScrubHandler.ServeHTTP(w, r)
-		case RemoteServiceRestoreFromRemoteProcedure:
-			remoteServiceRestoreFromRemoteHandler.ServeHTTP(w, r)
-		case RemoteServicePruneRemoteProcedure:
-			remoteServicePruneRemoteHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedRemoteServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedRemoteServiceHandler struct{}
 
 func (UnimplementedRemoteServiceHandler) AddRemote(context.Context, *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.AddRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.AddRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) CheckRemote(context.Context, *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.CheckRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.CheckRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListRemotes is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.ListRemotes is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) SetRemoteRate(context.Context, *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteRate is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.SetRemoteRate is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) RemoveRemote(context.Context, *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RemoveRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.RemoveRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) CopyToRemote(context.Context, *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.CopyToRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.CopyToRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteSchedule is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.SetRemoteSchedule is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) ListExpiringCopies(context.Context, *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListExpiringCopies is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.ListExpiringCopies is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteRule is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.SetRemoteRule is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.UpdateRemoteRule is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.UpdateRemoteRule is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) RemoveRemoteRule(context.Context, *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RemoveRemoteRule is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.RemoveRemoteRule is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) ListRemoteRules(context.Context, *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListRemoteRules is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.ListRemoteRules is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListCopies is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.ListCopies is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) VerifyRemote(context.Context, *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.VerifyRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.VerifyRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) SetRemoteScrub(context.Context, *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteScrub is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.SetRemoteScrub is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) RestoreFromRemote(context.Context, *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RestoreFromRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.RestoreFromRemote is not implemented")
 }
 
 func (UnimplementedRemoteServiceHandler) PruneRemote(context.Context, *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.PruneRemote is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.RemoteService.PruneRemote is not implemented")
 }
+
+type remoteServiceClient struct {
+	client *connect.Client
+}
+
+func (c *remoteServiceClient) AddRemote(ctx context.Context, req *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
+	var res atollv1.Remote
+	if err := c.client.CallUnary(ctx, remoteServiceAddRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) CheckRemote(ctx context.Context, req *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
+	var res atollv1.CheckRemoteResponse
+	if err := c.client.CallUnary(ctx, remoteServiceCheckRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) ListRemotes(ctx context.Context, req *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
+	var res atollv1.ListRemotesResponse
+	if err := c.client.CallUnary(ctx, remoteServiceListRemotesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) SetRemoteRate(ctx context.Context, req *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
+	var res atollv1.Remote
+	if err := c.client.CallUnary(ctx, remoteServiceSetRemoteRateSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) RemoveRemote(ctx context.Context, req *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
+	var res atollv1.RemoveRemoteResponse
+	if err := c.client.CallUnary(ctx, remoteServiceRemoveRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) CopyToRemote(ctx context.Context, req *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error) {
+	var res atollv1.RemoteTasks
+	if err := c.client.CallUnary(ctx, remoteServiceCopyToRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) SetRemoteSchedule(ctx context.Context, req *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
+	var res atollv1.CopyState
+	if err := c.client.CallUnary(ctx, remoteServiceSetRemoteScheduleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) ListExpiringCopies(ctx context.Context, req *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	var res atollv1.ListCopiesResponse
+	if err := c.client.CallUnary(ctx, remoteServiceListExpiringCopiesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) SetRemoteRule(ctx context.Context, req *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+	var res atollv1.SetRemoteRuleResponse
+	if err := c.client.CallUnary(ctx, remoteServiceSetRemoteRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) UpdateRemoteRule(ctx context.Context, req *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
+	var res atollv1.RemoteRule
+	if err := c.client.CallUnary(ctx, remoteServiceUpdateRemoteRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) RemoveRemoteRule(ctx context.Context, req *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
+	var res atollv1.RemoveRemoteRuleResponse
+	if err := c.client.CallUnary(ctx, remoteServiceRemoveRemoteRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) ListRemoteRules(ctx context.Context, req *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
+	var res atollv1.ListRemoteRulesResponse
+	if err := c.client.CallUnary(ctx, remoteServiceListRemoteRulesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) ListCopies(ctx context.Context, req *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	var res atollv1.ListCopiesResponse
+	if err := c.client.CallUnary(ctx, remoteServiceListCopiesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) VerifyRemote(ctx context.Context, req *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error) {
+	var res atollv1.RemoteTasks
+	if err := c.client.CallUnary(ctx, remoteServiceVerifyRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) SetRemoteScrub(ctx context.Context, req *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
+	var res atollv1.RemoteScrub
+	if err := c.client.CallUnary(ctx, remoteServiceSetRemoteScrubSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) RestoreFromRemote(ctx context.Context, req *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
+	var res atollv1.RemoteTasks
+	if err := c.client.CallUnary(ctx, remoteServiceRestoreFromRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *remoteServiceClient) PruneRemote(ctx context.Context, req *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error) {
+	var res atollv1.RemoteTasks
+	if err := c.client.CallUnary(ctx, remoteServicePruneRemoteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type remoteServiceHandler struct{ svc RemoteServiceHandler }
+
+func (h remoteServiceHandler) addRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AddRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AddRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) checkRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CheckRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CheckRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) listRemotes(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListRemotesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListRemotes(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) setRemoteRate(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetRemoteRateRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRemoteRate(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) removeRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) copyToRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CopyToRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CopyToRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) setRemoteSchedule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetRemoteScheduleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRemoteSchedule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) listExpiringCopies(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListExpiringCopiesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListExpiringCopies(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) setRemoteRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetRemoteRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRemoteRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) updateRemoteRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.UpdateRemoteRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateRemoteRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) removeRemoteRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveRemoteRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveRemoteRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) listRemoteRules(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListRemoteRulesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListRemoteRules(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) listCopies(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListCopiesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListCopies(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) verifyRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.VerifyRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.VerifyRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) setRemoteScrub(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetRemoteScrubRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRemoteScrub(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) restoreFromRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RestoreFromRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RestoreFromRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h remoteServiceHandler) pruneRemote(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.PruneRemoteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PruneRemote(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	mountServiceMountSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MountService").Methods().ByName("Mount"),
+			Procedure:  MountServiceMountProcedure,
+		}
+	})
+	mountServiceUnmountSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MountService").Methods().ByName("Unmount"),
+			Procedure:  MountServiceUnmountProcedure,
+		}
+	})
+	mountServiceListMountsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MountService").Methods().ByName("ListMounts"),
+			Procedure:  MountServiceListMountsProcedure,
+		}
+	})
+)
 
 // MountServiceClient is a client for the atoll.v1.MountService service.
 type MountServiceClient interface {
@@ -4771,70 +5182,10 @@ type MountServiceClient interface {
 	ListMounts(context.Context, *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error)
 }
 
-// NewMountServiceClient constructs a client for the atoll.v1.MountService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewMountServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) MountServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	mountServiceMethods := atollv1.File_atoll_proto.Services().ByName("MountService").Methods()
-	return &mountServiceClient{
-		mount: connect.NewClient[atollv1.MountRequest, atollv1.MountInfo](
-			httpClient,
-			baseURL+MountServiceMountProcedure,
-			connect.WithSchema(mountServiceMethods.ByName("Mount")),
-			connect.WithClientOptions(opts...),
-		),
-		unmount: connect.NewClient[atollv1.UnmountRequest, atollv1.UnmountResponse](
-			httpClient,
-			baseURL+MountServiceUnmountProcedure,
-			connect.WithSchema(mountServiceMethods.ByName("Unmount")),
-			connect.WithClientOptions(opts...),
-		),
-		listMounts: connect.NewClient[atollv1.ListMountsRequest, atollv1.ListMountsResponse](
-			httpClient,
-			baseURL+MountServiceListMountsProcedure,
-			connect.WithSchema(mountServiceMethods.ByName("ListMounts")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// mountServiceClient implements MountServiceClient.
-type mountServiceClient struct {
-	mount      *connect.Client[atollv1.MountRequest, atollv1.MountInfo]
-	unmount    *connect.Client[atollv1.UnmountRequest, atollv1.UnmountResponse]
-	listMounts *connect.Client[atollv1.ListMountsRequest, atollv1.ListMountsResponse]
-}
-
-// Mount calls atoll.v1.MountService.Mount.
-func (c *mountServiceClient) Mount(ctx context.Context, req *atollv1.MountRequest) (*atollv1.MountInfo, error) {
-	response, err := c.mount.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// Unmount calls atoll.v1.MountService.Unmount.
-func (c *mountServiceClient) Unmount(ctx context.Context, req *atollv1.UnmountRequest) (*atollv1.UnmountResponse, error) {
-	response, err := c.unmount.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListMounts calls atoll.v1.MountService.ListMounts.
-func (c *mountServiceClient) ListMounts(ctx context.Context, req *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error) {
-	response, err := c.listMounts.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewMountServiceClient constructs a client for the atoll.v1.MountService service. Multiple service
+// clients may share a single connect.Client.
+func NewMountServiceClient(client *connect.Client) MountServiceClient {
+	return &mountServiceClient{client: client}
 }
 
 // MountServiceHandler is an implementation of the atoll.v1.MountService service.
@@ -4845,59 +5196,190 @@ type MountServiceHandler interface {
 	ListMounts(context.Context, *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error)
 }
 
-// NewMountServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewMountServiceHandler(svc MountServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	mountServiceMethods := atollv1.File_atoll_proto.Services().ByName("MountService").Methods()
-	mountServiceMountHandler := connect.NewUnaryHandlerSimple(
-		MountServiceMountProcedure,
-		svc.Mount,
-		connect.WithSchema(mountServiceMethods.ByName("Mount")),
-		connect.WithHandlerOptions(opts...),
+// RegisterMountServiceHandler registers svc as the atoll.v1.MountService implementation on server.
+func RegisterMountServiceHandler(server *connect.Server, svc MountServiceHandler) {
+	adapter := mountServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: mountServiceMountSpec(), Handler: adapter.mount},
+		connect.Method{Spec: mountServiceUnmountSpec(), Handler: adapter.unmount},
+		connect.Method{Spec: mountServiceListMountsSpec(), Handler: adapter.listMounts},
 	)
-	mountServiceUnmountHandler := connect.NewUnaryHandlerSimple(
-		MountServiceUnmountProcedure,
-		svc.Unmount,
-		connect.WithSchema(mountServiceMethods.ByName("Unmount")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mountServiceListMountsHandler := connect.NewUnaryHandlerSimple(
-		MountServiceListMountsProcedure,
-		svc.ListMounts,
-		connect.WithSchema(mountServiceMethods.ByName("ListMounts")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.MountService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case MountServiceMountProcedure:
-			mountServiceMountHandler.ServeHTTP(w, r)
-		case MountServiceUnmountProcedure:
-			mountServiceUnmountHandler.ServeHTTP(w, r)
-		case MountServiceListMountsProcedure:
-			mountServiceListMountsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedMountServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedMountServiceHandler struct{}
 
 func (UnimplementedMountServiceHandler) Mount(context.Context, *atollv1.MountRequest) (*atollv1.MountInfo, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MountService.Mount is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MountService.Mount is not implemented")
 }
 
 func (UnimplementedMountServiceHandler) Unmount(context.Context, *atollv1.UnmountRequest) (*atollv1.UnmountResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MountService.Unmount is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MountService.Unmount is not implemented")
 }
 
 func (UnimplementedMountServiceHandler) ListMounts(context.Context, *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MountService.ListMounts is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MountService.ListMounts is not implemented")
 }
+
+type mountServiceClient struct {
+	client *connect.Client
+}
+
+func (c *mountServiceClient) Mount(ctx context.Context, req *atollv1.MountRequest) (*atollv1.MountInfo, error) {
+	var res atollv1.MountInfo
+	if err := c.client.CallUnary(ctx, mountServiceMountSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mountServiceClient) Unmount(ctx context.Context, req *atollv1.UnmountRequest) (*atollv1.UnmountResponse, error) {
+	var res atollv1.UnmountResponse
+	if err := c.client.CallUnary(ctx, mountServiceUnmountSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mountServiceClient) ListMounts(ctx context.Context, req *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error) {
+	var res atollv1.ListMountsResponse
+	if err := c.client.CallUnary(ctx, mountServiceListMountsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type mountServiceHandler struct{ svc MountServiceHandler }
+
+func (h mountServiceHandler) mount(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.MountRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Mount(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mountServiceHandler) unmount(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.UnmountRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Unmount(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mountServiceHandler) listMounts(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListMountsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListMounts(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	mirrorServiceCreateMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("CreateMirror"),
+			Procedure:  MirrorServiceCreateMirrorProcedure,
+		}
+	})
+	mirrorServiceListMirrorsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("ListMirrors"),
+			Procedure:  MirrorServiceListMirrorsProcedure,
+		}
+	})
+	mirrorServiceUpdateMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("UpdateMirror"),
+			Procedure:  MirrorServiceUpdateMirrorProcedure,
+		}
+	})
+	mirrorServiceSyncMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("SyncMirror"),
+			Procedure:  MirrorServiceSyncMirrorProcedure,
+		}
+	})
+	mirrorServicePromoteMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("PromoteMirror"),
+			Procedure:  MirrorServicePromoteMirrorProcedure,
+		}
+	})
+	mirrorServiceDemoteMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("DemoteMirror"),
+			Procedure:  MirrorServiceDemoteMirrorProcedure,
+		}
+	})
+	mirrorServiceResyncMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("ResyncMirror"),
+			Procedure:  MirrorServiceResyncMirrorProcedure,
+		}
+	})
+	mirrorServiceRemoveMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("RemoveMirror"),
+			Procedure:  MirrorServiceRemoveMirrorProcedure,
+		}
+	})
+	mirrorServiceShareMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("ShareMirror"),
+			Procedure:  MirrorServiceShareMirrorProcedure,
+		}
+	})
+	mirrorServiceExchangeMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("ExchangeMirror"),
+			Procedure:  MirrorServiceExchangeMirrorProcedure,
+		}
+	})
+	mirrorServiceReportMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("ReportMirror"),
+			Procedure:  MirrorServiceReportMirrorProcedure,
+		}
+	})
+	mirrorServiceGetMirrorPagesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("GetMirrorPages"),
+			Procedure:  MirrorServiceGetMirrorPagesProcedure,
+		}
+	})
+	mirrorServiceStepMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods().ByName("StepMirror"),
+			Procedure:  MirrorServiceStepMirrorProcedure,
+		}
+	})
+)
 
 // MirrorServiceClient is a client for the atoll.v1.MirrorService service.
 type MirrorServiceClient interface {
@@ -4926,231 +5408,36 @@ type MirrorServiceClient interface {
 	// ReportMirror records the problem that the calling cluster has found by comparing both sides.
 	ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error)
 	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
-	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error)
+	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest) (MirrorServiceGetMirrorPagesClientStream, error)
 	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
 	StepMirror(context.Context, *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error)
 }
 
-// NewMirrorServiceClient constructs a client for the atoll.v1.MirrorService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewMirrorServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) MirrorServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	mirrorServiceMethods := atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods()
-	return &mirrorServiceClient{
-		createMirror: connect.NewClient[atollv1.CreateMirrorRequest, atollv1.Mirror](
-			httpClient,
-			baseURL+MirrorServiceCreateMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("CreateMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		listMirrors: connect.NewClient[atollv1.ListMirrorsRequest, atollv1.ListMirrorsResponse](
-			httpClient,
-			baseURL+MirrorServiceListMirrorsProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("ListMirrors")),
-			connect.WithClientOptions(opts...),
-		),
-		updateMirror: connect.NewClient[atollv1.UpdateMirrorRequest, atollv1.Mirror](
-			httpClient,
-			baseURL+MirrorServiceUpdateMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("UpdateMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		syncMirror: connect.NewClient[atollv1.SyncMirrorRequest, atollv1.Mirror](
-			httpClient,
-			baseURL+MirrorServiceSyncMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("SyncMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		promoteMirror: connect.NewClient[atollv1.PromoteMirrorRequest, atollv1.Mirror](
-			httpClient,
-			baseURL+MirrorServicePromoteMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("PromoteMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		demoteMirror: connect.NewClient[atollv1.DemoteMirrorRequest, atollv1.Mirror](
-			httpClient,
-			baseURL+MirrorServiceDemoteMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("DemoteMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		resyncMirror: connect.NewClient[atollv1.ResyncMirrorRequest, atollv1.ResyncMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceResyncMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("ResyncMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		removeMirror: connect.NewClient[atollv1.RemoveMirrorRequest, atollv1.RemoveMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceRemoveMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("RemoveMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		shareMirror: connect.NewClient[atollv1.ShareMirrorRequest, atollv1.ShareMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceShareMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("ShareMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		exchangeMirror: connect.NewClient[atollv1.ExchangeMirrorRequest, atollv1.ExchangeMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceExchangeMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		reportMirror: connect.NewClient[atollv1.ReportMirrorRequest, atollv1.ReportMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceReportMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("ReportMirror")),
-			connect.WithClientOptions(opts...),
-		),
-		getMirrorPages: connect.NewClient[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse](
-			httpClient,
-			baseURL+MirrorServiceGetMirrorPagesProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("GetMirrorPages")),
-			connect.WithClientOptions(opts...),
-		),
-		stepMirror: connect.NewClient[atollv1.StepMirrorRequest, atollv1.StepMirrorResponse](
-			httpClient,
-			baseURL+MirrorServiceStepMirrorProcedure,
-			connect.WithSchema(mirrorServiceMethods.ByName("StepMirror")),
-			connect.WithClientOptions(opts...),
-		),
+// NewMirrorServiceClient constructs a client for the atoll.v1.MirrorService service. Multiple
+// service clients may share a single connect.Client.
+func NewMirrorServiceClient(client *connect.Client) MirrorServiceClient {
+	return &mirrorServiceClient{client: client}
+}
+
+// MirrorServiceGetMirrorPagesClientStream is the client stream for the MirrorService's
+// GetMirrorPages RPC.
+type MirrorServiceGetMirrorPagesClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s MirrorServiceGetMirrorPagesClientStream) Receive() (*atollv1.GetMirrorPagesResponse, error) {
+	var res atollv1.GetMirrorPagesResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
 	}
+	return &res, nil
 }
 
-// mirrorServiceClient implements MirrorServiceClient.
-type mirrorServiceClient struct {
-	createMirror   *connect.Client[atollv1.CreateMirrorRequest, atollv1.Mirror]
-	listMirrors    *connect.Client[atollv1.ListMirrorsRequest, atollv1.ListMirrorsResponse]
-	updateMirror   *connect.Client[atollv1.UpdateMirrorRequest, atollv1.Mirror]
-	syncMirror     *connect.Client[atollv1.SyncMirrorRequest, atollv1.Mirror]
-	promoteMirror  *connect.Client[atollv1.PromoteMirrorRequest, atollv1.Mirror]
-	demoteMirror   *connect.Client[atollv1.DemoteMirrorRequest, atollv1.Mirror]
-	resyncMirror   *connect.Client[atollv1.ResyncMirrorRequest, atollv1.ResyncMirrorResponse]
-	removeMirror   *connect.Client[atollv1.RemoveMirrorRequest, atollv1.RemoveMirrorResponse]
-	shareMirror    *connect.Client[atollv1.ShareMirrorRequest, atollv1.ShareMirrorResponse]
-	exchangeMirror *connect.Client[atollv1.ExchangeMirrorRequest, atollv1.ExchangeMirrorResponse]
-	reportMirror   *connect.Client[atollv1.ReportMirrorRequest, atollv1.ReportMirrorResponse]
-	getMirrorPages *connect.Client[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse]
-	stepMirror     *connect.Client[atollv1.StepMirrorRequest, atollv1.StepMirrorResponse]
-}
-
-// CreateMirror calls atoll.v1.MirrorService.CreateMirror.
-func (c *mirrorServiceClient) CreateMirror(ctx context.Context, req *atollv1.CreateMirrorRequest) (*atollv1.Mirror, error) {
-	response, err := c.createMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListMirrors calls atoll.v1.MirrorService.ListMirrors.
-func (c *mirrorServiceClient) ListMirrors(ctx context.Context, req *atollv1.ListMirrorsRequest) (*atollv1.ListMirrorsResponse, error) {
-	response, err := c.listMirrors.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// UpdateMirror calls atoll.v1.MirrorService.UpdateMirror.
-func (c *mirrorServiceClient) UpdateMirror(ctx context.Context, req *atollv1.UpdateMirrorRequest) (*atollv1.Mirror, error) {
-	response, err := c.updateMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SyncMirror calls atoll.v1.MirrorService.SyncMirror.
-func (c *mirrorServiceClient) SyncMirror(ctx context.Context, req *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
-	response, err := c.syncMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// PromoteMirror calls atoll.v1.MirrorService.PromoteMirror.
-func (c *mirrorServiceClient) PromoteMirror(ctx context.Context, req *atollv1.PromoteMirrorRequest) (*atollv1.Mirror, error) {
-	response, err := c.promoteMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// DemoteMirror calls atoll.v1.MirrorService.DemoteMirror.
-func (c *mirrorServiceClient) DemoteMirror(ctx context.Context, req *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
-	response, err := c.demoteMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ResyncMirror calls atoll.v1.MirrorService.ResyncMirror.
-func (c *mirrorServiceClient) ResyncMirror(ctx context.Context, req *atollv1.ResyncMirrorRequest) (*atollv1.ResyncMirrorResponse, error) {
-	response, err := c.resyncMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RemoveMirror calls atoll.v1.MirrorService.RemoveMirror.
-func (c *mirrorServiceClient) RemoveMirror(ctx context.Context, req *atollv1.RemoveMirrorRequest) (*atollv1.RemoveMirrorResponse, error) {
-	response, err := c.removeMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ShareMirror calls atoll.v1.MirrorService.ShareMirror.
-func (c *mirrorServiceClient) ShareMirror(ctx context.Context, req *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error) {
-	response, err := c.shareMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ExchangeMirror calls atoll.v1.MirrorService.ExchangeMirror.
-func (c *mirrorServiceClient) ExchangeMirror(ctx context.Context, req *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
-	response, err := c.exchangeMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ReportMirror calls atoll.v1.MirrorService.ReportMirror.
-func (c *mirrorServiceClient) ReportMirror(ctx context.Context, req *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
-	response, err := c.reportMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetMirrorPages calls atoll.v1.MirrorService.GetMirrorPages.
-func (c *mirrorServiceClient) GetMirrorPages(ctx context.Context, req *atollv1.GetMirrorPagesRequest) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error) {
-	return c.getMirrorPages.CallServerStream(ctx, connect.NewRequest(req))
-}
-
-// StepMirror calls atoll.v1.MirrorService.StepMirror.
-func (c *mirrorServiceClient) StepMirror(ctx context.Context, req *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error) {
-	response, err := c.stepMirror.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s MirrorServiceGetMirrorPagesClientStream) Close() error {
+	return s.stream.Close()
 }
 
 // MirrorServiceHandler is an implementation of the atoll.v1.MirrorService service.
@@ -5180,184 +5467,423 @@ type MirrorServiceHandler interface {
 	// ReportMirror records the problem that the calling cluster has found by comparing both sides.
 	ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error)
 	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
-	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error
+	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, MirrorServiceGetMirrorPagesServerStream) error
 	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
 	StepMirror(context.Context, *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error)
 }
 
-// NewMirrorServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewMirrorServiceHandler(svc MirrorServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	mirrorServiceMethods := atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods()
-	mirrorServiceCreateMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceCreateMirrorProcedure,
-		svc.CreateMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("CreateMirror")),
-		connect.WithHandlerOptions(opts...),
+// RegisterMirrorServiceHandler registers svc as the atoll.v1.MirrorService implementation on
+// server.
+func RegisterMirrorServiceHandler(server *connect.Server, svc MirrorServiceHandler) {
+	adapter := mirrorServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: mirrorServiceCreateMirrorSpec(), Handler: adapter.createMirror},
+		connect.Method{Spec: mirrorServiceListMirrorsSpec(), Handler: adapter.listMirrors},
+		connect.Method{Spec: mirrorServiceUpdateMirrorSpec(), Handler: adapter.updateMirror},
+		connect.Method{Spec: mirrorServiceSyncMirrorSpec(), Handler: adapter.syncMirror},
+		connect.Method{Spec: mirrorServicePromoteMirrorSpec(), Handler: adapter.promoteMirror},
+		connect.Method{Spec: mirrorServiceDemoteMirrorSpec(), Handler: adapter.demoteMirror},
+		connect.Method{Spec: mirrorServiceResyncMirrorSpec(), Handler: adapter.resyncMirror},
+		connect.Method{Spec: mirrorServiceRemoveMirrorSpec(), Handler: adapter.removeMirror},
+		connect.Method{Spec: mirrorServiceShareMirrorSpec(), Handler: adapter.shareMirror},
+		connect.Method{Spec: mirrorServiceExchangeMirrorSpec(), Handler: adapter.exchangeMirror},
+		connect.Method{Spec: mirrorServiceReportMirrorSpec(), Handler: adapter.reportMirror},
+		connect.Method{Spec: mirrorServiceGetMirrorPagesSpec(), Handler: adapter.getMirrorPages},
+		connect.Method{Spec: mirrorServiceStepMirrorSpec(), Handler: adapter.stepMirror},
 	)
-	mirrorServiceListMirrorsHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceListMirrorsProcedure,
-		svc.ListMirrors,
-		connect.WithSchema(mirrorServiceMethods.ByName("ListMirrors")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceUpdateMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceUpdateMirrorProcedure,
-		svc.UpdateMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("UpdateMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceSyncMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceSyncMirrorProcedure,
-		svc.SyncMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("SyncMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServicePromoteMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServicePromoteMirrorProcedure,
-		svc.PromoteMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("PromoteMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceDemoteMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceDemoteMirrorProcedure,
-		svc.DemoteMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("DemoteMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceResyncMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceResyncMirrorProcedure,
-		svc.ResyncMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("ResyncMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceRemoveMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceRemoveMirrorProcedure,
-		svc.RemoveMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("RemoveMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceShareMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceShareMirrorProcedure,
-		svc.ShareMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("ShareMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceExchangeMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceExchangeMirrorProcedure,
-		svc.ExchangeMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceReportMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceReportMirrorProcedure,
-		svc.ReportMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("ReportMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceGetMirrorPagesHandler := connect.NewServerStreamHandlerSimple(
-		MirrorServiceGetMirrorPagesProcedure,
-		svc.GetMirrorPages,
-		connect.WithSchema(mirrorServiceMethods.ByName("GetMirrorPages")),
-		connect.WithHandlerOptions(opts...),
-	)
-	mirrorServiceStepMirrorHandler := connect.NewUnaryHandlerSimple(
-		MirrorServiceStepMirrorProcedure,
-		svc.StepMirror,
-		connect.WithSchema(mirrorServiceMethods.ByName("StepMirror")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.MirrorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case MirrorServiceCreateMirrorProcedure:
-			mirrorServiceCreateMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceListMirrorsProcedure:
-			mirrorServiceListMirrorsHandler.ServeHTTP(w, r)
-		case MirrorServiceUpdateMirrorProcedure:
-			mirrorServiceUpdateMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceSyncMirrorProcedure:
-			mirrorServiceSyncMirrorHandler.ServeHTTP(w, r)
-		case MirrorServicePromoteMirrorProcedure:
-			mirrorServicePromoteMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceDemoteMirrorProcedure:
-			mirrorServiceDemoteMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceResyncMirrorProcedure:
-			mirrorServiceResyncMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceRemoveMirrorProcedure:
-			mirrorServiceRemoveMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceShareMirrorProcedure:
-			mirrorServiceShareMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceExchangeMirrorProcedure:
-			mirrorServiceExchangeMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceReportMirrorProcedure:
-			mirrorServiceReportMirrorHandler.ServeHTTP(w, r)
-		case MirrorServiceGetMirrorPagesProcedure:
-			mirrorServiceGetMirrorPagesHandler.ServeHTTP(w, r)
-		case MirrorServiceStepMirrorProcedure:
-			mirrorServiceStepMirrorHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
+}
+
+// MirrorServiceGetMirrorPagesServerStream is the server stream for the MirrorService's
+// GetMirrorPages RPC.
+type MirrorServiceGetMirrorPagesServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s MirrorServiceGetMirrorPagesServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s MirrorServiceGetMirrorPagesServerStream) Send(res *atollv1.GetMirrorPagesResponse) error {
+	return s.stream.Send(res)
 }
 
 // UnimplementedMirrorServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedMirrorServiceHandler struct{}
 
 func (UnimplementedMirrorServiceHandler) CreateMirror(context.Context, *atollv1.CreateMirrorRequest) (*atollv1.Mirror, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.CreateMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.CreateMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) ListMirrors(context.Context, *atollv1.ListMirrorsRequest) (*atollv1.ListMirrorsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ListMirrors is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.ListMirrors is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) UpdateMirror(context.Context, *atollv1.UpdateMirrorRequest) (*atollv1.Mirror, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.UpdateMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.UpdateMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) SyncMirror(context.Context, *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.SyncMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.SyncMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) PromoteMirror(context.Context, *atollv1.PromoteMirrorRequest) (*atollv1.Mirror, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.PromoteMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.PromoteMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) DemoteMirror(context.Context, *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.DemoteMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.DemoteMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) ResyncMirror(context.Context, *atollv1.ResyncMirrorRequest) (*atollv1.ResyncMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ResyncMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.ResyncMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) RemoveMirror(context.Context, *atollv1.RemoveMirrorRequest) (*atollv1.RemoveMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.RemoveMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.RemoveMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) ShareMirror(context.Context, *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ShareMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.ShareMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) ExchangeMirror(context.Context, *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ExchangeMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.ExchangeMirror is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ReportMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.ReportMirror is not implemented")
 }
 
-func (UnimplementedMirrorServiceHandler) GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.GetMirrorPages is not implemented"))
+func (UnimplementedMirrorServiceHandler) GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, MirrorServiceGetMirrorPagesServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.GetMirrorPages is not implemented")
 }
 
 func (UnimplementedMirrorServiceHandler) StepMirror(context.Context, *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.StepMirror is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.MirrorService.StepMirror is not implemented")
 }
+
+type mirrorServiceClient struct {
+	client *connect.Client
+}
+
+func (c *mirrorServiceClient) CreateMirror(ctx context.Context, req *atollv1.CreateMirrorRequest) (*atollv1.Mirror, error) {
+	var res atollv1.Mirror
+	if err := c.client.CallUnary(ctx, mirrorServiceCreateMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) ListMirrors(ctx context.Context, req *atollv1.ListMirrorsRequest) (*atollv1.ListMirrorsResponse, error) {
+	var res atollv1.ListMirrorsResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceListMirrorsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) UpdateMirror(ctx context.Context, req *atollv1.UpdateMirrorRequest) (*atollv1.Mirror, error) {
+	var res atollv1.Mirror
+	if err := c.client.CallUnary(ctx, mirrorServiceUpdateMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) SyncMirror(ctx context.Context, req *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
+	var res atollv1.Mirror
+	if err := c.client.CallUnary(ctx, mirrorServiceSyncMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) PromoteMirror(ctx context.Context, req *atollv1.PromoteMirrorRequest) (*atollv1.Mirror, error) {
+	var res atollv1.Mirror
+	if err := c.client.CallUnary(ctx, mirrorServicePromoteMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) DemoteMirror(ctx context.Context, req *atollv1.DemoteMirrorRequest) (*atollv1.Mirror, error) {
+	var res atollv1.Mirror
+	if err := c.client.CallUnary(ctx, mirrorServiceDemoteMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) ResyncMirror(ctx context.Context, req *atollv1.ResyncMirrorRequest) (*atollv1.ResyncMirrorResponse, error) {
+	var res atollv1.ResyncMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceResyncMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) RemoveMirror(ctx context.Context, req *atollv1.RemoveMirrorRequest) (*atollv1.RemoveMirrorResponse, error) {
+	var res atollv1.RemoveMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceRemoveMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) ShareMirror(ctx context.Context, req *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error) {
+	var res atollv1.ShareMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceShareMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) ExchangeMirror(ctx context.Context, req *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
+	var res atollv1.ExchangeMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceExchangeMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) ReportMirror(ctx context.Context, req *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
+	var res atollv1.ReportMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceReportMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *mirrorServiceClient) GetMirrorPages(ctx context.Context, req *atollv1.GetMirrorPagesRequest) (MirrorServiceGetMirrorPagesClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, mirrorServiceGetMirrorPagesSpec(), req)
+	if err != nil {
+		return MirrorServiceGetMirrorPagesClientStream{}, err
+	}
+	return MirrorServiceGetMirrorPagesClientStream{stream: stream}, nil
+}
+
+func (c *mirrorServiceClient) StepMirror(ctx context.Context, req *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error) {
+	var res atollv1.StepMirrorResponse
+	if err := c.client.CallUnary(ctx, mirrorServiceStepMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type mirrorServiceHandler struct{ svc MirrorServiceHandler }
+
+func (h mirrorServiceHandler) createMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) listMirrors(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListMirrorsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListMirrors(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) updateMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.UpdateMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) syncMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SyncMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SyncMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) promoteMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.PromoteMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PromoteMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) demoteMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.DemoteMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DemoteMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) resyncMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ResyncMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResyncMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) removeMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RemoveMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) shareMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ShareMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ShareMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) exchangeMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ExchangeMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExchangeMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) reportMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ReportMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReportMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h mirrorServiceHandler) getMirrorPages(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetMirrorPagesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.GetMirrorPages(ctx, &req, MirrorServiceGetMirrorPagesServerStream{stream: stream})
+}
+
+func (h mirrorServiceHandler) stepMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.StepMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.StepMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	insightServiceGetHistorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetHistory"),
+			Procedure:  InsightServiceGetHistoryProcedure,
+		}
+	})
+	insightServiceGetHistorySamplesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetHistorySamples"),
+			Procedure:  InsightServiceGetHistorySamplesProcedure,
+		}
+	})
+	insightServiceGetCapacitySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetCapacity"),
+			Procedure:  InsightServiceGetCapacityProcedure,
+		}
+	})
+	insightServiceGetMediumHealthSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetMediumHealth"),
+			Procedure:  InsightServiceGetMediumHealthProcedure,
+		}
+	})
+	insightServiceListClientsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("ListClients"),
+			Procedure:  InsightServiceListClientsProcedure,
+		}
+	})
+	insightServiceListKeysSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("ListKeys"),
+			Procedure:  InsightServiceListKeysProcedure,
+		}
+	})
+	insightServiceGetKeySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetKey"),
+			Procedure:  InsightServiceGetKeyProcedure,
+		}
+	})
+	insightServiceGetPermissionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("InsightService").Methods().ByName("GetPermissions"),
+			Procedure:  InsightServiceGetPermissionsProcedure,
+		}
+	})
+)
 
 // InsightServiceClient is a client for the atoll.v1.InsightService service.
 type InsightServiceClient interface {
@@ -5384,150 +5910,10 @@ type InsightServiceClient interface {
 	GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error)
 }
 
-// NewInsightServiceClient constructs a client for the atoll.v1.InsightService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewInsightServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) InsightServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	insightServiceMethods := atollv1.File_atoll_proto.Services().ByName("InsightService").Methods()
-	return &insightServiceClient{
-		getHistory: connect.NewClient[atollv1.GetHistoryRequest, atollv1.GetHistoryResponse](
-			httpClient,
-			baseURL+InsightServiceGetHistoryProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetHistory")),
-			connect.WithClientOptions(opts...),
-		),
-		getHistorySamples: connect.NewClient[atollv1.GetHistorySamplesRequest, atollv1.GetHistorySamplesResponse](
-			httpClient,
-			baseURL+InsightServiceGetHistorySamplesProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetHistorySamples")),
-			connect.WithClientOptions(opts...),
-		),
-		getCapacity: connect.NewClient[atollv1.GetCapacityRequest, atollv1.GetCapacityResponse](
-			httpClient,
-			baseURL+InsightServiceGetCapacityProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetCapacity")),
-			connect.WithClientOptions(opts...),
-		),
-		getMediumHealth: connect.NewClient[atollv1.GetMediumHealthRequest, atollv1.GetMediumHealthResponse](
-			httpClient,
-			baseURL+InsightServiceGetMediumHealthProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetMediumHealth")),
-			connect.WithClientOptions(opts...),
-		),
-		listClients: connect.NewClient[atollv1.ListClientsRequest, atollv1.ListClientsResponse](
-			httpClient,
-			baseURL+InsightServiceListClientsProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("ListClients")),
-			connect.WithClientOptions(opts...),
-		),
-		listKeys: connect.NewClient[atollv1.ListKeysRequest, atollv1.ListKeysResponse](
-			httpClient,
-			baseURL+InsightServiceListKeysProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("ListKeys")),
-			connect.WithClientOptions(opts...),
-		),
-		getKey: connect.NewClient[atollv1.GetKeyRequest, atollv1.GetKeyResponse](
-			httpClient,
-			baseURL+InsightServiceGetKeyProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetKey")),
-			connect.WithClientOptions(opts...),
-		),
-		getPermissions: connect.NewClient[atollv1.GetPermissionsRequest, atollv1.GetPermissionsResponse](
-			httpClient,
-			baseURL+InsightServiceGetPermissionsProcedure,
-			connect.WithSchema(insightServiceMethods.ByName("GetPermissions")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// insightServiceClient implements InsightServiceClient.
-type insightServiceClient struct {
-	getHistory        *connect.Client[atollv1.GetHistoryRequest, atollv1.GetHistoryResponse]
-	getHistorySamples *connect.Client[atollv1.GetHistorySamplesRequest, atollv1.GetHistorySamplesResponse]
-	getCapacity       *connect.Client[atollv1.GetCapacityRequest, atollv1.GetCapacityResponse]
-	getMediumHealth   *connect.Client[atollv1.GetMediumHealthRequest, atollv1.GetMediumHealthResponse]
-	listClients       *connect.Client[atollv1.ListClientsRequest, atollv1.ListClientsResponse]
-	listKeys          *connect.Client[atollv1.ListKeysRequest, atollv1.ListKeysResponse]
-	getKey            *connect.Client[atollv1.GetKeyRequest, atollv1.GetKeyResponse]
-	getPermissions    *connect.Client[atollv1.GetPermissionsRequest, atollv1.GetPermissionsResponse]
-}
-
-// GetHistory calls atoll.v1.InsightService.GetHistory.
-func (c *insightServiceClient) GetHistory(ctx context.Context, req *atollv1.GetHistoryRequest) (*atollv1.GetHistoryResponse, error) {
-	response, err := c.getHistory.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetHistorySamples calls atoll.v1.InsightService.GetHistorySamples.
-func (c *insightServiceClient) GetHistorySamples(ctx context.Context, req *atollv1.GetHistorySamplesRequest) (*atollv1.GetHistorySamplesResponse, error) {
-	response, err := c.getHistorySamples.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetCapacity calls atoll.v1.InsightService.GetCapacity.
-func (c *insightServiceClient) GetCapacity(ctx context.Context, req *atollv1.GetCapacityRequest) (*atollv1.GetCapacityResponse, error) {
-	response, err := c.getCapacity.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetMediumHealth calls atoll.v1.InsightService.GetMediumHealth.
-func (c *insightServiceClient) GetMediumHealth(ctx context.Context, req *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	response, err := c.getMediumHealth.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListClients calls atoll.v1.InsightService.ListClients.
-func (c *insightServiceClient) ListClients(ctx context.Context, req *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
-	response, err := c.listClients.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListKeys calls atoll.v1.InsightService.ListKeys.
-func (c *insightServiceClient) ListKeys(ctx context.Context, req *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-	response, err := c.listKeys.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetKey calls atoll.v1.InsightService.GetKey.
-func (c *insightServiceClient) GetKey(ctx context.Context, req *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-	response, err := c.getKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetPermissions calls atoll.v1.InsightService.GetPermissions.
-func (c *insightServiceClient) GetPermissions(ctx context.Context, req *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
-	response, err := c.getPermissions.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewInsightServiceClient constructs a client for the atoll.v1.InsightService service. Multiple
+// service clients may share a single connect.Client.
+func NewInsightServiceClient(client *connect.Client) InsightServiceClient {
+	return &insightServiceClient{client: client}
 }
 
 // InsightServiceHandler is an implementation of the atoll.v1.InsightService service.
@@ -5555,119 +5941,253 @@ type InsightServiceHandler interface {
 	GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error)
 }
 
-// NewInsightServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewInsightServiceHandler(svc InsightServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	insightServiceMethods := atollv1.File_atoll_proto.Services().ByName("InsightService").Methods()
-	insightServiceGetHistoryHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetHistoryProcedure,
-		svc.GetHistory,
-		connect.WithSchema(insightServiceMethods.ByName("GetHistory")),
-		connect.WithHandlerOptions(opts...),
+// RegisterInsightServiceHandler registers svc as the atoll.v1.InsightService implementation on
+// server.
+func RegisterInsightServiceHandler(server *connect.Server, svc InsightServiceHandler) {
+	adapter := insightServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: insightServiceGetHistorySpec(), Handler: adapter.getHistory},
+		connect.Method{Spec: insightServiceGetHistorySamplesSpec(), Handler: adapter.getHistorySamples},
+		connect.Method{Spec: insightServiceGetCapacitySpec(), Handler: adapter.getCapacity},
+		connect.Method{Spec: insightServiceGetMediumHealthSpec(), Handler: adapter.getMediumHealth},
+		connect.Method{Spec: insightServiceListClientsSpec(), Handler: adapter.listClients},
+		connect.Method{Spec: insightServiceListKeysSpec(), Handler: adapter.listKeys},
+		connect.Method{Spec: insightServiceGetKeySpec(), Handler: adapter.getKey},
+		connect.Method{Spec: insightServiceGetPermissionsSpec(), Handler: adapter.getPermissions},
 	)
-	insightServiceGetHistorySamplesHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetHistorySamplesProcedure,
-		svc.GetHistorySamples,
-		connect.WithSchema(insightServiceMethods.ByName("GetHistorySamples")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceGetCapacityHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetCapacityProcedure,
-		svc.GetCapacity,
-		connect.WithSchema(insightServiceMethods.ByName("GetCapacity")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceGetMediumHealthHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetMediumHealthProcedure,
-		svc.GetMediumHealth,
-		connect.WithSchema(insightServiceMethods.ByName("GetMediumHealth")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceListClientsHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceListClientsProcedure,
-		svc.ListClients,
-		connect.WithSchema(insightServiceMethods.ByName("ListClients")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceListKeysHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceListKeysProcedure,
-		svc.ListKeys,
-		connect.WithSchema(insightServiceMethods.ByName("ListKeys")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceGetKeyHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetKeyProcedure,
-		svc.GetKey,
-		connect.WithSchema(insightServiceMethods.ByName("GetKey")),
-		connect.WithHandlerOptions(opts...),
-	)
-	insightServiceGetPermissionsHandler := connect.NewUnaryHandlerSimple(
-		InsightServiceGetPermissionsProcedure,
-		svc.GetPermissions,
-		connect.WithSchema(insightServiceMethods.ByName("GetPermissions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.InsightService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case InsightServiceGetHistoryProcedure:
-			insightServiceGetHistoryHandler.ServeHTTP(w, r)
-		case InsightServiceGetHistorySamplesProcedure:
-			insightServiceGetHistorySamplesHandler.ServeHTTP(w, r)
-		case InsightServiceGetCapacityProcedure:
-			insightServiceGetCapacityHandler.ServeHTTP(w, r)
-		case InsightServiceGetMediumHealthProcedure:
-			insightServiceGetMediumHealthHandler.ServeHTTP(w, r)
-		case InsightServiceListClientsProcedure:
-			insightServiceListClientsHandler.ServeHTTP(w, r)
-		case InsightServiceListKeysProcedure:
-			insightServiceListKeysHandler.ServeHTTP(w, r)
-		case InsightServiceGetKeyProcedure:
-			insightServiceGetKeyHandler.ServeHTTP(w, r)
-		case InsightServiceGetPermissionsProcedure:
-			insightServiceGetPermissionsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedInsightServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedInsightServiceHandler struct{}
 
 func (UnimplementedInsightServiceHandler) GetHistory(context.Context, *atollv1.GetHistoryRequest) (*atollv1.GetHistoryResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetHistory is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetHistory is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) GetHistorySamples(context.Context, *atollv1.GetHistorySamplesRequest) (*atollv1.GetHistorySamplesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetHistorySamples is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetHistorySamples is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) GetCapacity(context.Context, *atollv1.GetCapacityRequest) (*atollv1.GetCapacityResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetCapacity is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetCapacity is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) GetMediumHealth(context.Context, *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetMediumHealth is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetMediumHealth is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) ListClients(context.Context, *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.ListClients is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.ListClients is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) ListKeys(context.Context, *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.ListKeys is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.ListKeys is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) GetKey(context.Context, *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetKey is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetKey is not implemented")
 }
 
 func (UnimplementedInsightServiceHandler) GetPermissions(context.Context, *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetPermissions is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.InsightService.GetPermissions is not implemented")
 }
+
+type insightServiceClient struct {
+	client *connect.Client
+}
+
+func (c *insightServiceClient) GetHistory(ctx context.Context, req *atollv1.GetHistoryRequest) (*atollv1.GetHistoryResponse, error) {
+	var res atollv1.GetHistoryResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetHistorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) GetHistorySamples(ctx context.Context, req *atollv1.GetHistorySamplesRequest) (*atollv1.GetHistorySamplesResponse, error) {
+	var res atollv1.GetHistorySamplesResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetHistorySamplesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) GetCapacity(ctx context.Context, req *atollv1.GetCapacityRequest) (*atollv1.GetCapacityResponse, error) {
+	var res atollv1.GetCapacityResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetCapacitySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) GetMediumHealth(ctx context.Context, req *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
+	var res atollv1.GetMediumHealthResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetMediumHealthSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) ListClients(ctx context.Context, req *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
+	var res atollv1.ListClientsResponse
+	if err := c.client.CallUnary(ctx, insightServiceListClientsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) ListKeys(ctx context.Context, req *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
+	var res atollv1.ListKeysResponse
+	if err := c.client.CallUnary(ctx, insightServiceListKeysSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) GetKey(ctx context.Context, req *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
+	var res atollv1.GetKeyResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetKeySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insightServiceClient) GetPermissions(ctx context.Context, req *atollv1.GetPermissionsRequest) (*atollv1.GetPermissionsResponse, error) {
+	var res atollv1.GetPermissionsResponse
+	if err := c.client.CallUnary(ctx, insightServiceGetPermissionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type insightServiceHandler struct{ svc InsightServiceHandler }
+
+func (h insightServiceHandler) getHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetHistoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetHistory(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) getHistorySamples(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetHistorySamplesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetHistorySamples(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) getCapacity(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetCapacityRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetCapacity(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) getMediumHealth(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetMediumHealthRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetMediumHealth(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) listClients(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListClientsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListClients(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) listKeys(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListKeysRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListKeys(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) getKey(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetKeyRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetKey(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insightServiceHandler) getPermissions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetPermissionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetPermissions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	encryptionServiceGetEncryptionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods().ByName("GetEncryption"),
+			Procedure:  EncryptionServiceGetEncryptionProcedure,
+		}
+	})
+	encryptionServiceRotateKeySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods().ByName("RotateKey"),
+			Procedure:  EncryptionServiceRotateKeyProcedure,
+		}
+	})
+	encryptionServiceReloadKeysSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods().ByName("ReloadKeys"),
+			Procedure:  EncryptionServiceReloadKeysProcedure,
+		}
+	})
+	encryptionServiceEncryptVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods().ByName("EncryptVolume"),
+			Procedure:  EncryptionServiceEncryptVolumeProcedure,
+		}
+	})
+)
 
 // EncryptionServiceClient is a client for the atoll.v1.EncryptionService service.
 type EncryptionServiceClient interface {
@@ -5682,86 +6202,10 @@ type EncryptionServiceClient interface {
 	EncryptVolume(context.Context, *atollv1.EncryptVolumeRequest) (*atollv1.Task, error)
 }
 
-// NewEncryptionServiceClient constructs a client for the atoll.v1.EncryptionService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewEncryptionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) EncryptionServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	encryptionServiceMethods := atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods()
-	return &encryptionServiceClient{
-		getEncryption: connect.NewClient[atollv1.GetEncryptionRequest, atollv1.GetEncryptionResponse](
-			httpClient,
-			baseURL+EncryptionServiceGetEncryptionProcedure,
-			connect.WithSchema(encryptionServiceMethods.ByName("GetEncryption")),
-			connect.WithClientOptions(opts...),
-		),
-		rotateKey: connect.NewClient[atollv1.RotateKeyRequest, atollv1.RotateKeyResponse](
-			httpClient,
-			baseURL+EncryptionServiceRotateKeyProcedure,
-			connect.WithSchema(encryptionServiceMethods.ByName("RotateKey")),
-			connect.WithClientOptions(opts...),
-		),
-		reloadKeys: connect.NewClient[atollv1.ReloadKeysRequest, atollv1.ReloadKeysResponse](
-			httpClient,
-			baseURL+EncryptionServiceReloadKeysProcedure,
-			connect.WithSchema(encryptionServiceMethods.ByName("ReloadKeys")),
-			connect.WithClientOptions(opts...),
-		),
-		encryptVolume: connect.NewClient[atollv1.EncryptVolumeRequest, atollv1.Task](
-			httpClient,
-			baseURL+EncryptionServiceEncryptVolumeProcedure,
-			connect.WithSchema(encryptionServiceMethods.ByName("EncryptVolume")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// encryptionServiceClient implements EncryptionServiceClient.
-type encryptionServiceClient struct {
-	getEncryption *connect.Client[atollv1.GetEncryptionRequest, atollv1.GetEncryptionResponse]
-	rotateKey     *connect.Client[atollv1.RotateKeyRequest, atollv1.RotateKeyResponse]
-	reloadKeys    *connect.Client[atollv1.ReloadKeysRequest, atollv1.ReloadKeysResponse]
-	encryptVolume *connect.Client[atollv1.EncryptVolumeRequest, atollv1.Task]
-}
-
-// GetEncryption calls atoll.v1.EncryptionService.GetEncryption.
-func (c *encryptionServiceClient) GetEncryption(ctx context.Context, req *atollv1.GetEncryptionRequest) (*atollv1.GetEncryptionResponse, error) {
-	response, err := c.getEncryption.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RotateKey calls atoll.v1.EncryptionService.RotateKey.
-func (c *encryptionServiceClient) RotateKey(ctx context.Context, req *atollv1.RotateKeyRequest) (*atollv1.RotateKeyResponse, error) {
-	response, err := c.rotateKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ReloadKeys calls atoll.v1.EncryptionService.ReloadKeys.
-func (c *encryptionServiceClient) ReloadKeys(ctx context.Context, req *atollv1.ReloadKeysRequest) (*atollv1.ReloadKeysResponse, error) {
-	response, err := c.reloadKeys.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// EncryptVolume calls atoll.v1.EncryptionService.EncryptVolume.
-func (c *encryptionServiceClient) EncryptVolume(ctx context.Context, req *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
-	response, err := c.encryptVolume.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewEncryptionServiceClient constructs a client for the atoll.v1.EncryptionService service.
+// Multiple service clients may share a single connect.Client.
+func NewEncryptionServiceClient(client *connect.Client) EncryptionServiceClient {
+	return &encryptionServiceClient{client: client}
 }
 
 // EncryptionServiceHandler is an implementation of the atoll.v1.EncryptionService service.
@@ -5777,71 +6221,139 @@ type EncryptionServiceHandler interface {
 	EncryptVolume(context.Context, *atollv1.EncryptVolumeRequest) (*atollv1.Task, error)
 }
 
-// NewEncryptionServiceHandler builds an HTTP handler from the service implementation. It returns
-// the path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewEncryptionServiceHandler(svc EncryptionServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	encryptionServiceMethods := atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods()
-	encryptionServiceGetEncryptionHandler := connect.NewUnaryHandlerSimple(
-		EncryptionServiceGetEncryptionProcedure,
-		svc.GetEncryption,
-		connect.WithSchema(encryptionServiceMethods.ByName("GetEncryption")),
-		connect.WithHandlerOptions(opts...),
+// RegisterEncryptionServiceHandler registers svc as the atoll.v1.EncryptionService implementation
+// on server.
+func RegisterEncryptionServiceHandler(server *connect.Server, svc EncryptionServiceHandler) {
+	adapter := encryptionServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: encryptionServiceGetEncryptionSpec(), Handler: adapter.getEncryption},
+		connect.Method{Spec: encryptionServiceRotateKeySpec(), Handler: adapter.rotateKey},
+		connect.Method{Spec: encryptionServiceReloadKeysSpec(), Handler: adapter.reloadKeys},
+		connect.Method{Spec: encryptionServiceEncryptVolumeSpec(), Handler: adapter.encryptVolume},
 	)
-	encryptionServiceRotateKeyHandler := connect.NewUnaryHandlerSimple(
-		EncryptionServiceRotateKeyProcedure,
-		svc.RotateKey,
-		connect.WithSchema(encryptionServiceMethods.ByName("RotateKey")),
-		connect.WithHandlerOptions(opts...),
-	)
-	encryptionServiceReloadKeysHandler := connect.NewUnaryHandlerSimple(
-		EncryptionServiceReloadKeysProcedure,
-		svc.ReloadKeys,
-		connect.WithSchema(encryptionServiceMethods.ByName("ReloadKeys")),
-		connect.WithHandlerOptions(opts...),
-	)
-	encryptionServiceEncryptVolumeHandler := connect.NewUnaryHandlerSimple(
-		EncryptionServiceEncryptVolumeProcedure,
-		svc.EncryptVolume,
-		connect.WithSchema(encryptionServiceMethods.ByName("EncryptVolume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.EncryptionService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case EncryptionServiceGetEncryptionProcedure:
-			encryptionServiceGetEncryptionHandler.ServeHTTP(w, r)
-		case EncryptionServiceRotateKeyProcedure:
-			encryptionServiceRotateKeyHandler.ServeHTTP(w, r)
-		case EncryptionServiceReloadKeysProcedure:
-			encryptionServiceReloadKeysHandler.ServeHTTP(w, r)
-		case EncryptionServiceEncryptVolumeProcedure:
-			encryptionServiceEncryptVolumeHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedEncryptionServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedEncryptionServiceHandler struct{}
 
 func (UnimplementedEncryptionServiceHandler) GetEncryption(context.Context, *atollv1.GetEncryptionRequest) (*atollv1.GetEncryptionResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.GetEncryption is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.EncryptionService.GetEncryption is not implemented")
 }
 
 func (UnimplementedEncryptionServiceHandler) RotateKey(context.Context, *atollv1.RotateKeyRequest) (*atollv1.RotateKeyResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.RotateKey is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.EncryptionService.RotateKey is not implemented")
 }
 
 func (UnimplementedEncryptionServiceHandler) ReloadKeys(context.Context, *atollv1.ReloadKeysRequest) (*atollv1.ReloadKeysResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.ReloadKeys is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.EncryptionService.ReloadKeys is not implemented")
 }
 
 func (UnimplementedEncryptionServiceHandler) EncryptVolume(context.Context, *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.EncryptVolume is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.EncryptionService.EncryptVolume is not implemented")
 }
+
+type encryptionServiceClient struct {
+	client *connect.Client
+}
+
+func (c *encryptionServiceClient) GetEncryption(ctx context.Context, req *atollv1.GetEncryptionRequest) (*atollv1.GetEncryptionResponse, error) {
+	var res atollv1.GetEncryptionResponse
+	if err := c.client.CallUnary(ctx, encryptionServiceGetEncryptionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *encryptionServiceClient) RotateKey(ctx context.Context, req *atollv1.RotateKeyRequest) (*atollv1.RotateKeyResponse, error) {
+	var res atollv1.RotateKeyResponse
+	if err := c.client.CallUnary(ctx, encryptionServiceRotateKeySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *encryptionServiceClient) ReloadKeys(ctx context.Context, req *atollv1.ReloadKeysRequest) (*atollv1.ReloadKeysResponse, error) {
+	var res atollv1.ReloadKeysResponse
+	if err := c.client.CallUnary(ctx, encryptionServiceReloadKeysSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *encryptionServiceClient) EncryptVolume(ctx context.Context, req *atollv1.EncryptVolumeRequest) (*atollv1.Task, error) {
+	var res atollv1.Task
+	if err := c.client.CallUnary(ctx, encryptionServiceEncryptVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type encryptionServiceHandler struct{ svc EncryptionServiceHandler }
+
+func (h encryptionServiceHandler) getEncryption(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetEncryptionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetEncryption(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h encryptionServiceHandler) rotateKey(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RotateKeyRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RotateKey(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h encryptionServiceHandler) reloadKeys(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ReloadKeysRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReloadKeys(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h encryptionServiceHandler) encryptVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.EncryptVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.EncryptVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	demoServiceInjectSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("DemoService").Methods().ByName("Inject"),
+			Procedure:  DemoServiceInjectProcedure,
+		}
+	})
+	demoServiceAddNodeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("DemoService").Methods().ByName("AddNode"),
+			Procedure:  DemoServiceAddNodeProcedure,
+		}
+	})
+)
 
 // DemoServiceClient is a client for the atoll.v1.DemoService service.
 type DemoServiceClient interface {
@@ -5851,54 +6363,10 @@ type DemoServiceClient interface {
 	AddNode(context.Context, *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error)
 }
 
-// NewDemoServiceClient constructs a client for the atoll.v1.DemoService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewDemoServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) DemoServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	demoServiceMethods := atollv1.File_atoll_proto.Services().ByName("DemoService").Methods()
-	return &demoServiceClient{
-		inject: connect.NewClient[atollv1.InjectRequest, atollv1.InjectResponse](
-			httpClient,
-			baseURL+DemoServiceInjectProcedure,
-			connect.WithSchema(demoServiceMethods.ByName("Inject")),
-			connect.WithClientOptions(opts...),
-		),
-		addNode: connect.NewClient[atollv1.AddNodeRequest, atollv1.AddNodeResponse](
-			httpClient,
-			baseURL+DemoServiceAddNodeProcedure,
-			connect.WithSchema(demoServiceMethods.ByName("AddNode")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// demoServiceClient implements DemoServiceClient.
-type demoServiceClient struct {
-	inject  *connect.Client[atollv1.InjectRequest, atollv1.InjectResponse]
-	addNode *connect.Client[atollv1.AddNodeRequest, atollv1.AddNodeResponse]
-}
-
-// Inject calls atoll.v1.DemoService.Inject.
-func (c *demoServiceClient) Inject(ctx context.Context, req *atollv1.InjectRequest) (*atollv1.InjectResponse, error) {
-	response, err := c.inject.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// AddNode calls atoll.v1.DemoService.AddNode.
-func (c *demoServiceClient) AddNode(ctx context.Context, req *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error) {
-	response, err := c.addNode.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewDemoServiceClient constructs a client for the atoll.v1.DemoService service. Multiple service
+// clients may share a single connect.Client.
+func NewDemoServiceClient(client *connect.Client) DemoServiceClient {
+	return &demoServiceClient{client: client}
 }
 
 // DemoServiceHandler is an implementation of the atoll.v1.DemoService service.
@@ -5909,47 +6377,116 @@ type DemoServiceHandler interface {
 	AddNode(context.Context, *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error)
 }
 
-// NewDemoServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewDemoServiceHandler(svc DemoServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	demoServiceMethods := atollv1.File_atoll_proto.Services().ByName("DemoService").Methods()
-	demoServiceInjectHandler := connect.NewUnaryHandlerSimple(
-		DemoServiceInjectProcedure,
-		svc.Inject,
-		connect.WithSchema(demoServiceMethods.ByName("Inject")),
-		connect.WithHandlerOptions(opts...),
+// RegisterDemoServiceHandler registers svc as the atoll.v1.DemoService implementation on server.
+func RegisterDemoServiceHandler(server *connect.Server, svc DemoServiceHandler) {
+	adapter := demoServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: demoServiceInjectSpec(), Handler: adapter.inject},
+		connect.Method{Spec: demoServiceAddNodeSpec(), Handler: adapter.addNode},
 	)
-	demoServiceAddNodeHandler := connect.NewUnaryHandlerSimple(
-		DemoServiceAddNodeProcedure,
-		svc.AddNode,
-		connect.WithSchema(demoServiceMethods.ByName("AddNode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.DemoService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case DemoServiceInjectProcedure:
-			demoServiceInjectHandler.ServeHTTP(w, r)
-		case DemoServiceAddNodeProcedure:
-			demoServiceAddNodeHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedDemoServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedDemoServiceHandler struct{}
 
 func (UnimplementedDemoServiceHandler) Inject(context.Context, *atollv1.InjectRequest) (*atollv1.InjectResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.DemoService.Inject is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.DemoService.Inject is not implemented")
 }
 
 func (UnimplementedDemoServiceHandler) AddNode(context.Context, *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.DemoService.AddNode is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.DemoService.AddNode is not implemented")
 }
+
+type demoServiceClient struct {
+	client *connect.Client
+}
+
+func (c *demoServiceClient) Inject(ctx context.Context, req *atollv1.InjectRequest) (*atollv1.InjectResponse, error) {
+	var res atollv1.InjectResponse
+	if err := c.client.CallUnary(ctx, demoServiceInjectSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *demoServiceClient) AddNode(ctx context.Context, req *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error) {
+	var res atollv1.AddNodeResponse
+	if err := c.client.CallUnary(ctx, demoServiceAddNodeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type demoServiceHandler struct{ svc DemoServiceHandler }
+
+func (h demoServiceHandler) inject(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.InjectRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Inject(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h demoServiceHandler) addNode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.AddNodeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AddNode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+var (
+	s3ServiceCreateAccessKeySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("CreateAccessKey"),
+			Procedure:  S3ServiceCreateAccessKeyProcedure,
+		}
+	})
+	s3ServiceListAccessKeysSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("ListAccessKeys"),
+			Procedure:  S3ServiceListAccessKeysProcedure,
+		}
+	})
+	s3ServiceRevokeAccessKeySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("RevokeAccessKey"),
+			Procedure:  S3ServiceRevokeAccessKeyProcedure,
+		}
+	})
+	s3ServiceGetBucketRulesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("GetBucketRules"),
+			Procedure:  S3ServiceGetBucketRulesProcedure,
+		}
+	})
+	s3ServiceSetBucketRulesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("SetBucketRules"),
+			Procedure:  S3ServiceSetBucketRulesProcedure,
+		}
+	})
+	s3ServiceListExpiringObjectsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     atollv1.File_atoll_proto.Services().ByName("S3Service").Methods().ByName("ListExpiringObjects"),
+			Procedure:  S3ServiceListExpiringObjectsProcedure,
+		}
+	})
+)
 
 // S3ServiceClient is a client for the atoll.v1.S3Service service.
 type S3ServiceClient interface {
@@ -5968,118 +6505,10 @@ type S3ServiceClient interface {
 	ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
-// NewS3ServiceClient constructs a client for the atoll.v1.S3Service service. By default, it uses
-// the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewS3ServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) S3ServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	s3ServiceMethods := atollv1.File_atoll_proto.Services().ByName("S3Service").Methods()
-	return &s3ServiceClient{
-		createAccessKey: connect.NewClient[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse](
-			httpClient,
-			baseURL+S3ServiceCreateAccessKeyProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("CreateAccessKey")),
-			connect.WithClientOptions(opts...),
-		),
-		listAccessKeys: connect.NewClient[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse](
-			httpClient,
-			baseURL+S3ServiceListAccessKeysProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("ListAccessKeys")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeAccessKey: connect.NewClient[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey](
-			httpClient,
-			baseURL+S3ServiceRevokeAccessKeyProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
-			connect.WithClientOptions(opts...),
-		),
-		getBucketRules: connect.NewClient[atollv1.GetBucketRulesRequest, atollv1.BucketRules](
-			httpClient,
-			baseURL+S3ServiceGetBucketRulesProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("GetBucketRules")),
-			connect.WithClientOptions(opts...),
-		),
-		setBucketRules: connect.NewClient[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse](
-			httpClient,
-			baseURL+S3ServiceSetBucketRulesProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
-			connect.WithClientOptions(opts...),
-		),
-		listExpiringObjects: connect.NewClient[atollv1.ListExpiringObjectsRequest, atollv1.ListExpiringObjectsResponse](
-			httpClient,
-			baseURL+S3ServiceListExpiringObjectsProcedure,
-			connect.WithSchema(s3ServiceMethods.ByName("ListExpiringObjects")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// s3ServiceClient implements S3ServiceClient.
-type s3ServiceClient struct {
-	createAccessKey     *connect.Client[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse]
-	listAccessKeys      *connect.Client[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse]
-	revokeAccessKey     *connect.Client[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey]
-	getBucketRules      *connect.Client[atollv1.GetBucketRulesRequest, atollv1.BucketRules]
-	setBucketRules      *connect.Client[atollv1.SetBucketRulesRequest, atollv1.SetBucketRulesResponse]
-	listExpiringObjects *connect.Client[atollv1.ListExpiringObjectsRequest, atollv1.ListExpiringObjectsResponse]
-}
-
-// CreateAccessKey calls atoll.v1.S3Service.CreateAccessKey.
-func (c *s3ServiceClient) CreateAccessKey(ctx context.Context, req *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
-	response, err := c.createAccessKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListAccessKeys calls atoll.v1.S3Service.ListAccessKeys.
-func (c *s3ServiceClient) ListAccessKeys(ctx context.Context, req *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
-	response, err := c.listAccessKeys.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// RevokeAccessKey calls atoll.v1.S3Service.RevokeAccessKey.
-func (c *s3ServiceClient) RevokeAccessKey(ctx context.Context, req *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
-	response, err := c.revokeAccessKey.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// GetBucketRules calls atoll.v1.S3Service.GetBucketRules.
-func (c *s3ServiceClient) GetBucketRules(ctx context.Context, req *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
-	response, err := c.getBucketRules.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// SetBucketRules calls atoll.v1.S3Service.SetBucketRules.
-func (c *s3ServiceClient) SetBucketRules(ctx context.Context, req *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
-	response, err := c.setBucketRules.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
-// ListExpiringObjects calls atoll.v1.S3Service.ListExpiringObjects.
-func (c *s3ServiceClient) ListExpiringObjects(ctx context.Context, req *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
-	response, err := c.listExpiringObjects.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
+// NewS3ServiceClient constructs a client for the atoll.v1.S3Service service. Multiple service
+// clients may share a single connect.Client.
+func NewS3ServiceClient(client *connect.Client) S3ServiceClient {
+	return &s3ServiceClient{client: client}
 }
 
 // S3ServiceHandler is an implementation of the atoll.v1.S3Service service.
@@ -6099,92 +6528,168 @@ type S3ServiceHandler interface {
 	ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error)
 }
 
-// NewS3ServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	s3ServiceMethods := atollv1.File_atoll_proto.Services().ByName("S3Service").Methods()
-	s3ServiceCreateAccessKeyHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceCreateAccessKeyProcedure,
-		svc.CreateAccessKey,
-		connect.WithSchema(s3ServiceMethods.ByName("CreateAccessKey")),
-		connect.WithHandlerOptions(opts...),
+// RegisterS3ServiceHandler registers svc as the atoll.v1.S3Service implementation on server.
+func RegisterS3ServiceHandler(server *connect.Server, svc S3ServiceHandler) {
+	adapter := s3ServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: s3ServiceCreateAccessKeySpec(), Handler: adapter.createAccessKey},
+		connect.Method{Spec: s3ServiceListAccessKeysSpec(), Handler: adapter.listAccessKeys},
+		connect.Method{Spec: s3ServiceRevokeAccessKeySpec(), Handler: adapter.revokeAccessKey},
+		connect.Method{Spec: s3ServiceGetBucketRulesSpec(), Handler: adapter.getBucketRules},
+		connect.Method{Spec: s3ServiceSetBucketRulesSpec(), Handler: adapter.setBucketRules},
+		connect.Method{Spec: s3ServiceListExpiringObjectsSpec(), Handler: adapter.listExpiringObjects},
 	)
-	s3ServiceListAccessKeysHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceListAccessKeysProcedure,
-		svc.ListAccessKeys,
-		connect.WithSchema(s3ServiceMethods.ByName("ListAccessKeys")),
-		connect.WithHandlerOptions(opts...),
-	)
-	s3ServiceRevokeAccessKeyHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceRevokeAccessKeyProcedure,
-		svc.RevokeAccessKey,
-		connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
-		connect.WithHandlerOptions(opts...),
-	)
-	s3ServiceGetBucketRulesHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceGetBucketRulesProcedure,
-		svc.GetBucketRules,
-		connect.WithSchema(s3ServiceMethods.ByName("GetBucketRules")),
-		connect.WithHandlerOptions(opts...),
-	)
-	s3ServiceSetBucketRulesHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceSetBucketRulesProcedure,
-		svc.SetBucketRules,
-		connect.WithSchema(s3ServiceMethods.ByName("SetBucketRules")),
-		connect.WithHandlerOptions(opts...),
-	)
-	s3ServiceListExpiringObjectsHandler := connect.NewUnaryHandlerSimple(
-		S3ServiceListExpiringObjectsProcedure,
-		svc.ListExpiringObjects,
-		connect.WithSchema(s3ServiceMethods.ByName("ListExpiringObjects")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/atoll.v1.S3Service/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case S3ServiceCreateAccessKeyProcedure:
-			s3ServiceCreateAccessKeyHandler.ServeHTTP(w, r)
-		case S3ServiceListAccessKeysProcedure:
-			s3ServiceListAccessKeysHandler.ServeHTTP(w, r)
-		case S3ServiceRevokeAccessKeyProcedure:
-			s3ServiceRevokeAccessKeyHandler.ServeHTTP(w, r)
-		case S3ServiceGetBucketRulesProcedure:
-			s3ServiceGetBucketRulesHandler.ServeHTTP(w, r)
-		case S3ServiceSetBucketRulesProcedure:
-			s3ServiceSetBucketRulesHandler.ServeHTTP(w, r)
-		case S3ServiceListExpiringObjectsProcedure:
-			s3ServiceListExpiringObjectsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedS3ServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedS3ServiceHandler struct{}
 
 func (UnimplementedS3ServiceHandler) CreateAccessKey(context.Context, *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.CreateAccessKey is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.CreateAccessKey is not implemented")
 }
 
 func (UnimplementedS3ServiceHandler) ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.ListAccessKeys is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.ListAccessKeys is not implemented")
 }
 
 func (UnimplementedS3ServiceHandler) RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.RevokeAccessKey is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.RevokeAccessKey is not implemented")
 }
 
 func (UnimplementedS3ServiceHandler) GetBucketRules(context.Context, *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.GetBucketRules is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.GetBucketRules is not implemented")
 }
 
 func (UnimplementedS3ServiceHandler) SetBucketRules(context.Context, *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.SetBucketRules is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.SetBucketRules is not implemented")
 }
 
 func (UnimplementedS3ServiceHandler) ListExpiringObjects(context.Context, *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.ListExpiringObjects is not implemented"))
+	return nil, connect.NewError(connect.CodeUnimplemented, "atoll.v1.S3Service.ListExpiringObjects is not implemented")
+}
+
+type s3ServiceClient struct {
+	client *connect.Client
+}
+
+func (c *s3ServiceClient) CreateAccessKey(ctx context.Context, req *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
+	var res atollv1.CreateAccessKeyResponse
+	if err := c.client.CallUnary(ctx, s3ServiceCreateAccessKeySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *s3ServiceClient) ListAccessKeys(ctx context.Context, req *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
+	var res atollv1.ListAccessKeysResponse
+	if err := c.client.CallUnary(ctx, s3ServiceListAccessKeysSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *s3ServiceClient) RevokeAccessKey(ctx context.Context, req *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
+	var res atollv1.AccessKey
+	if err := c.client.CallUnary(ctx, s3ServiceRevokeAccessKeySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *s3ServiceClient) GetBucketRules(ctx context.Context, req *atollv1.GetBucketRulesRequest) (*atollv1.BucketRules, error) {
+	var res atollv1.BucketRules
+	if err := c.client.CallUnary(ctx, s3ServiceGetBucketRulesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *s3ServiceClient) SetBucketRules(ctx context.Context, req *atollv1.SetBucketRulesRequest) (*atollv1.SetBucketRulesResponse, error) {
+	var res atollv1.SetBucketRulesResponse
+	if err := c.client.CallUnary(ctx, s3ServiceSetBucketRulesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *s3ServiceClient) ListExpiringObjects(ctx context.Context, req *atollv1.ListExpiringObjectsRequest) (*atollv1.ListExpiringObjectsResponse, error) {
+	var res atollv1.ListExpiringObjectsResponse
+	if err := c.client.CallUnary(ctx, s3ServiceListExpiringObjectsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type s3ServiceHandler struct{ svc S3ServiceHandler }
+
+func (h s3ServiceHandler) createAccessKey(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.CreateAccessKeyRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateAccessKey(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h s3ServiceHandler) listAccessKeys(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListAccessKeysRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListAccessKeys(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h s3ServiceHandler) revokeAccessKey(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.RevokeAccessKeyRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RevokeAccessKey(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h s3ServiceHandler) getBucketRules(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.GetBucketRulesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetBucketRules(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h s3ServiceHandler) setBucketRules(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.SetBucketRulesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetBucketRules(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h s3ServiceHandler) listExpiringObjects(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req atollv1.ListExpiringObjectsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListExpiringObjects(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

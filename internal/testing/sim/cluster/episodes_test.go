@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
@@ -355,12 +356,10 @@ func (w *world) replace(old *disk) {
 // backUpCatalog adds a backup of the metadata to those that the operator keeps.
 func (w *world) backUpCatalog() {
 	var file bytes.Buffer
-	stream, err := w.machines[0].process.api.Members.BackupCluster(w.ctx, &atollv1.BackupClusterRequest{})
-	w.must("back up the metadata", err)
-	for stream.Receive() {
-		file.Write(stream.Msg().Data)
+	for piece, err := range api.Messages(w.machines[0].process.api.Members.BackupCluster(w.ctx, &atollv1.BackupClusterRequest{})) {
+		w.must("back up the metadata", err)
+		file.Write(piece.Data)
 	}
-	w.must("back up the metadata", stream.Err())
 	backup, err := catalog.ReadBackup(&file)
 	w.must("read the backup", err)
 	w.backups = append(w.backups, backup)
