@@ -110,8 +110,7 @@ func (t *Transport) sendToAny(req *http.Request, list []Address) (*http.Response
 			return nil, t.unserved(req, fmt.Errorf("%s%w", earlier, err))
 		}
 		list = without(list, server)
-		try, endTry := lendBody(req)
-		resp, sent, err := t.sendWatched(try, server)
+		resp, sent, err := t.sendWatched(req, server)
 		if err == nil {
 			if err = t.refusal(req, resp, server, list); err == nil {
 				return resp, nil
@@ -135,7 +134,6 @@ func (t *Transport) sendToAny(req *http.Request, list []Address) (*http.Response
 			return nil, t.unserved(req, fmt.Errorf("%s%v: %v", earlier, server, err))
 		}
 		earlier += fmt.Sprintf("%v: %v; ", server, err)
-		endTry()
 		if req.GetBody != nil {
 			if req.Body, err = req.GetBody(); err != nil {
 				return nil, err

@@ -50,12 +50,6 @@ func newMock(t *testing.T) *mock {
 
 func (m *mock) serve(name string, w http.ResponseWriter, r *http.Request) {
 	state, _ := m.state.Load(name)
-	if state == "refusingEarly" && r.URL.Path != "/healthz" {
-		_ = http.NewResponseController(w).EnableFullDuplex()
-		w.Header().Set("Content-Length", "0")
-		w.WriteHeader(http.StatusUnauthorized)
-		w.(http.Flusher).Flush()
-	}
 	body, _ := io.ReadAll(r.Body)
 	if r.Header.Get("Authorization") != "" {
 		m.mu.Lock()
