@@ -2,11 +2,14 @@ package fuse
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
 	"slices"
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // FUSE limits a request to a number of the mounting kernel's pages, and that kernel splits appends at their borders.
@@ -25,6 +28,15 @@ func withPageSize(init []byte) []byte {
 		binary.NativeEndian.PutUint64(init[nodeAt:], uint64(os.Getpagesize()))
 	}
 	return init
+}
+
+// errOldRelay refuses a relay that cannot handle the leases which every mount gets.
+var errOldRelay = fmt.Errorf("the mount runs a release before 0.5.0; upgrade the client and mount again: %w", atoll.ErrVersion)
+
+// fromOldRelay reports whether a request is the INIT of a relay before 0.5.0, which reported no page size. Its hello
+// would tell as well, but that comes after the mount has succeeded.
+func fromOldRelay(p []byte) bool {
+	return len(p) >= requestHeader && opcode(p) == opInit && binary.NativeEndian.Uint64(p[nodeAt:]) == 0
 }
 
 // pageSizeOf returns the page size that an INIT request reports, or else this machine's.

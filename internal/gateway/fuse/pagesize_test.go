@@ -3,10 +3,12 @@ package fuse
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -36,7 +39,7 @@ func serveOn(t *testing.T, f *fs.FS, conn net.Conn) {
 
 func TestPrimaryCountsInPagesOfRelay(t *testing.T) {
 	f, own := newPrimary(t).f, os.Getpagesize()
-	for reported, page := range map[int]int{4 << 10: 4 << 10, 16 << 10: 16 << 10, 64 << 10: 64 << 10, 0: own, 5000: own, 1 << 30: own} {
+	for reported, page := range map[int]int{4 << 10: 4 << 10, 16 << 10: 16 << 10, 64 << 10: 64 << 10, 5000: own, 1 << 30: own} {
 		relay, primary := net.Pipe()
 		serveOn(t, f, primary)
 		_, err := relay.Write(initWithNode(reported))
@@ -57,6 +60,24 @@ func TestPrimaryCountsInPagesOfRelay(t *testing.T) {
 			t.Errorf("with pages of %d bytes, the first part of an append counts as whole", page)
 		}
 		s.end()
+	}
+}
+
+// A relay before 0.5.0 gets no answer to INIT, and the reason for a resume.
+func TestOldRelayIsRefused(t *testing.T) {
+	f, init := newPrimary(t).f, initWithNode(0)
+	resume := controlMessage{Kind: kindResume, Leases: true, Ticket: &ticket{Format: ticketFormat, Init: init}}
+	for want, first := range map[error][]byte{atoll.ErrUnreachable: init, ErrNotResumable: resume.request()} {
+		conn, wait := serveAs(t, f, nil)
+		no(t, send(conn, first))
+		answer, err := awaitControl(conn, kindResumed)
+		if !errors.Is(err, want) || want == ErrNotResumable && !strings.Contains(answer.Reason, "upgrade the client and mount again") {
+			t.Errorf("the relay gets %v, want %v", err, want)
+		}
+		no(t, conn.Close())
+		if err := wait(); !errors.Is(err, errOldRelay) {
+			t.Errorf("the server returns %v", err)
+		}
 	}
 }
 

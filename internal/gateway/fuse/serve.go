@@ -109,7 +109,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	if c.unmounted {
 		syncAfterUnmount(f)
 	}
-	if errors.Is(err, atoll.ErrInvalid) {
+	if errors.Is(err, atoll.ErrInvalid) || errors.Is(err, errOldRelay) {
 		return err
 	}
 	return nil
@@ -222,6 +222,12 @@ func (c *remote) admit(bytes int64) {
 func (c *remote) begin(init []byte, t *ticket) error {
 	c.beginning.Lock()
 	defer c.beginning.Unlock()
+	if fromOldRelay(init) {
+		if t != nil { // A new mount would report any refusal as that of an exclusive one.
+			c.refuse(fmt.Errorf("%v: %w", errOldRelay, ErrNotResumable))
+		}
+		return errOldRelay
+	}
 	if c.guard != nil {
 		if _, err := c.guard.admit(init); err != nil {
 			return err
