@@ -180,9 +180,6 @@ func (c *AccessKeyRecords) putAccessKey(ctx context.Context, k AccessKey, ring *
 	defer done()
 	w, key := c.mark(), accessKeyPrefix+k.ID
 	t := Txn{If: []Cmp{{Key: key, Rev: k.Rev}, {Key: keyEncryption, Rev: e.Rev}}, Then: []Op{{Key: key, Value: encode(w, k)}}, Read: []string{key}}
-	if k.Standby && k.Rev != 0 { // A key that returns to standby is not revoked.
-		t.Then = append(t.Then, Op{Key: k.markerKey(), Delete: true})
-	}
 	_, err = c.apply(ctx, w, t)
 	return err
 }
@@ -272,7 +269,7 @@ func (c *AccessKeyRecords) storedAccessKeys(ctx context.Context) ([]AccessKey, e
 
 // removeAccessKey deletes a key that has ended only here, so that no mirror takes it for revoked.
 func (c *AccessKeyRecords) removeAccessKey(ctx context.Context, k AccessKey) error {
-	return c.deleteAccessKey(ctx, k.ID, Op{Key: k.markerKey(), Delete: true})
+	return c.deleteAccessKey(ctx, k.ID, k.untrack()...)
 }
 
 // deleteAccessKey deletes a key, together with other operations. One that is not there is no error.

@@ -70,7 +70,8 @@ import (
 //	/atoll/1/signon/check/<name>        SignOnCheck of a user
 //	/atoll/1/s3key/<id>                 AccessKey of an S3 client
 //	/atoll/1/s3key-marker/<16>          AccessKey without its secret, by fingerprint: a mirror may have
-//	                                    carried it, and has yet to list its revocation if the key is gone
+//	                                    carried it, and has yet to list its revocation if its guard is gone
+//	/atoll/1/s3key-guard/<16>           an empty record, by fingerprint, which a revocation deletes with the key
 //	/atoll/1/token/<id>                 a join token that was not used yet
 //	/atoll/1/event/<16><16>             Event: its time, and digits drawn for it
 //	/atoll/1/alerts                     AlertLog: what the webhook has yet to be sent

@@ -18,11 +18,16 @@ import (
 // key proves nothing then, since it may never have got it. So a mirror's record lists the revoked ones.
 //
 // A revocation is only a deletion, which even a full etcd accepts, and listing it may fail. So each key that a mirror
-// may carry gets a marker beforehand. Every other removal takes the marker along, and one that has outlived its key
-// stands for a revocation that is yet to be listed.
+// may carry gets a marker and a guard beforehand. A revocation deletes the guard with the key, so a marker without a
+// guard is a revocation that is yet to be listed. A missing key proves nothing: servers of 0.5.0 know neither record,
+// and also remove keys that are not revoked.
 
-// keyMarkerPrefix has those markers by fingerprint: each is an AccessKey without its secret and limits.
-const keyMarkerPrefix = root + "s3key-marker/"
+const (
+	// keyMarkerPrefix has the markers by fingerprint: each is an AccessKey without its secret and limits.
+	keyMarkerPrefix = root + "s3key-marker/"
+	// keyGuardPrefix has the guards by fingerprint, which are empty.
+	keyGuardPrefix = root + "s3key-guard/"
+)
 
 // maxRevokedKeys bounds that list, which the follower reads with each snapshot.
 const maxRevokedKeys = maxUserAccessKeys
@@ -35,6 +40,13 @@ func (k CarriedKey) Fingerprint() string { return fingerprint(k.ID, k.Created) }
 
 func (k *AccessKey) markerKey() string { return keyMarkerPrefix + k.Fingerprint() }
 
+func (k *AccessKey) guardKey() string { return keyGuardPrefix + k.Fingerprint() }
+
+// untrack returns the operations that delete a key's marker and guard.
+func (k *AccessKey) untrack() []Op {
+	return []Op{{Key: k.markerKey(), Delete: true}, {Key: k.guardKey(), Delete: true}}
+}
+
 func fingerprint(id string, created time.Time) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", id, created.UnixNano()))
 	return fmt.Sprintf("%x", sum[:8])
@@ -44,7 +56,7 @@ func fingerprint(id string, created time.Time) string {
 // TrackAccessKeys does it later.
 func (c *AccessKeyRecords) RevokeAccessKeys(ctx context.Context, keys ...AccessKey) error {
 	for _, k := range keys {
-		if err := c.deleteAccessKey(ctx, k.ID); err != nil {
+		if err := c.deleteAccessKey(ctx, k.ID, Op{Key: k.guardKey(), Delete: true}); err != nil {
 			return err
 		}
 	}
@@ -62,14 +74,17 @@ func (c *AccessKeyRecords) TrackAccessKeys(ctx context.Context, m Mirror) error 
 	if err != nil {
 		return fmt.Errorf("track the access keys of mirror %q: %w", m.Name, err)
 	}
-	// One scan shows keys and markers at one revision.
+	// One scan shows keys, markers and guards at one revision.
 	kvs, _, err := c.scan(ctx, strings.TrimSuffix(accessKeyPrefix, "/"), "", 0)
-	keys, markers := []AccessKey{}, map[string]AccessKey{}
+	keys, markers, guards := []AccessKey{}, map[string]AccessKey{}, map[string]int64{}
 	for i := 0; i < len(kvs) && err == nil; i++ {
 		k := AccessKey{Rev: kvs[i].Mod}
-		if err = decode(kvs[i], &k); strings.HasPrefix(kvs[i].Key, keyMarkerPrefix) {
+		switch err = decode(kvs[i], &k); {
+		case strings.HasPrefix(kvs[i].Key, keyGuardPrefix):
+			guards[kvs[i].Key] = k.Rev
+		case strings.HasPrefix(kvs[i].Key, keyMarkerPrefix):
 			markers[kvs[i].Key] = k
-		} else if !k.Standby {
+		case !k.Standby:
 			keys = append(keys, k)
 		}
 	}
@@ -79,20 +94,38 @@ func (c *AccessKeyRecords) TrackAccessKeys(ctx context.Context, m Mirror) error 
 		}
 		delete(markers, k.markerKey())
 	}
+	var revoked []AccessKey
+	for _, k := range slices.SortedFunc(maps.Values(markers), func(a, b AccessKey) int { return cmp.Compare(a.Rev, b.Rev) }) {
+		if guard := guards[k.guardKey()]; guard == 0 {
+			revoked = append(revoked, k)
+		} else if err == nil { // The key is on standby, or has ended only here.
+			err = c.deleteMarker(ctx, k, guard)
+		}
+	}
 	if err == nil {
-		err = c.listRevoked(ctx, slices.SortedFunc(maps.Values(markers), func(a, b AccessKey) int { return cmp.Compare(a.Rev, b.Rev) }))
+		err = c.listRevoked(ctx, revoked)
 	}
 	return wrapf(err, "track the access keys of mirror %q", m.Name)
 }
 
-// putMarker does nothing if the key has changed since it was read.
+// putMarker writes a key's marker and guard. It does nothing if the key has changed since it was read.
 func (c *AccessKeyRecords) putMarker(ctx context.Context, k AccessKey) error {
 	ctx, done := bound(ctx)
 	defer done()
 	w, marker := c.mark(), AccessKey{ID: k.ID, Created: k.Created, User: k.User, BucketOwner: k.BucketOwner, Mirrors: k.Mirrors}
 	_, _, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: accessKeyPrefix + k.ID, Rev: k.Rev}}, Then: []Op{{Key: k.markerKey(), Value: encode(w, marker)}}, Read: []string{k.markerKey()},
+		If:   []Cmp{{Key: accessKeyPrefix + k.ID, Rev: k.Rev}},
+		Then: []Op{{Key: k.markerKey(), Value: encode(w, marker)}, {Key: k.guardKey(), Value: encode(w, struct{}{})}},
+		Read: []string{k.markerKey()},
 	})
+	return err
+}
+
+// deleteMarker deletes a key's marker and guard, if the guard has the revision guardRev, which is 0 for none.
+func (c *AccessKeyRecords) deleteMarker(ctx context.Context, k AccessKey, guardRev int64) error {
+	ctx, done := bound(ctx)
+	defer done()
+	_, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: k.guardKey(), Rev: guardRev}}, Then: k.untrack(), Read: []string{k.markerKey()}})
 	return err
 }
 
@@ -121,7 +154,7 @@ func (c *AccessKeyRecords) listRevoked(ctx context.Context, keys []AccessKey) er
 		}
 	}
 	for _, k := range keys {
-		if _, err := c.deleteIfPresent(ctx, k.markerKey()); err != nil {
+		if err := c.deleteMarker(ctx, k, 0); err != nil {
 			return err
 		}
 	}

@@ -40,6 +40,7 @@ func TestRevocationOutlastsRefusedWrites(t *testing.T) {
 				return must(c.AccessKey(ctx, id))(t)
 			}
 			early, late, detached, moved := add("early"), add("late"), add("detached"), add("moved")
+			oldDetached, oldMoved := add("old-detached"), add("old-moved")
 			add("stays")
 			wantListed := func(want ...string) {
 				t.Helper()
@@ -56,6 +57,10 @@ func TestRevocationOutlastsRefusedWrites(t *testing.T) {
 			carried := must(moved.Carried(nil))(t)
 			carried.User = "alice"
 			wantErr(t, must(c.ImportKeys(ctx, nil))(t).AddStandby(ctx, carried, m.ID), nil)
+			// Nor are they when a server of 0.5.0 makes them, which writes only the key.
+			wantErr(t, c.deleteAccessKey(ctx, oldDetached.ID), nil)
+			oldMoved.Standby = true
+			wantErr(t, c.UpdateAccessKey(ctx, oldMoved), nil)
 
 			store.refusing.Store(true)
 			wantErr(t, c.RevokeAccessKeys(ctx, late), nil)
@@ -64,8 +69,10 @@ func TestRevocationOutlastsRefusedWrites(t *testing.T) {
 			store.refusing.Store(false)
 			wantErr(t, c.TrackAccessKeys(ctx, m), nil)
 			wantListed(early.Fingerprint(), late.Fingerprint())
-			if markers, _, err := c.scan(ctx, keyMarkerPrefix, "", 0); err != nil || len(markers) != 1 {
-				t.Errorf("%d markers are left for one active key: %v", len(markers), err)
+			for _, prefix := range []string{keyMarkerPrefix, keyGuardPrefix} {
+				if left, _, err := c.scan(ctx, prefix, "", 0); err != nil || len(left) != 1 {
+					t.Errorf("%d records are left in %s for one active key: %v", len(left), prefix, err)
+				}
 			}
 		})
 	}

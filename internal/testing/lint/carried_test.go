@@ -42,7 +42,7 @@ var recordFates = map[string]string{
 	"media/garbage/": derived, "last/entry": derived,
 
 	"state/process/": transient, "state/elect/": transient, "state/remote/job/": transient, "defragment": transient, "backup/": transient,
-	"media/deleting/": transient, "alerts": transient, "s3key-marker/": transient,
+	"media/deleting/": transient, "alerts": transient, "s3key-marker/": transient, "s3key-guard/": transient,
 
 	"signon/secret": reported, "signon/check/": "excused: a restored user of single sign-on is suspended until the next sign-in",
 
