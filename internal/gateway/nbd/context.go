@@ -98,7 +98,7 @@ func (c *conn) contextsOf(name string, queries []string, listing bool) ([]string
 	if !slices.ContainsFunc(queries, wanted) && !(listing && len(queries) == 0) {
 		return all, nil
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
+	ctx, cancel := c.openContext()
 	defer cancel()
 	defer c.renewDeadline()
 	more, err := c.s.contexts(ctx, name)

@@ -263,7 +263,7 @@ func (c *conn) optionList(data []byte) error {
 	if len(data) > 0 {
 		return c.replyError(optList, repInvalid, "LIST takes no data")
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
+	ctx, cancel := c.openContext()
 	defer cancel()
 	select {
 	case c.s.lists <- struct{}{}:
@@ -348,7 +348,7 @@ func (c *conn) optionMeta(opt uint32, data []byte) error {
 
 // stat describes an export.
 func (c *conn) stat(name string) (Info, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
+	ctx, cancel := c.openContext()
 	defer cancel()
 	info, err := c.s.o.Exports.Stat(ctx, name)
 	if info.Name == "" {
@@ -361,7 +361,7 @@ func (c *conn) stat(name string) (Info, error) {
 // open opens an export for this connection, after the requests of connections
 // that are gone have ended.
 func (c *conn) open(name string) (Info, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
+	ctx, cancel := c.openContext()
 	defer cancel()
 	defer c.renewDeadline()
 	if c.clients == &c.s.own { // another server may reconnect for clients that it serves already

@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // Peer is who a connection comes from, as far as that is known.
@@ -42,6 +45,23 @@ func (c *conn) hangup() {
 	case c.hurried <- struct{}{}:
 	default:
 	}
+}
+
+// hangupPoll is how often a handshake that waits for an export checks that its client is still there.
+const hangupPoll = 250 * time.Millisecond
+
+// openContext bounds a handshake's wait for an export. It also ends when the client hangs up, which nothing else
+// notices meanwhile: clients that keep reconnecting would use up all connections.
+func (c *conn) openContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
+	c.s.wg.Go(func() {
+		for range retry.Every(ctx, hangupPoll) {
+			if c.raw.left() {
+				cancel()
+			}
+		}
+	})
+	return ctx, cancel
 }
 
 // holdRight implements Peer.Hold.

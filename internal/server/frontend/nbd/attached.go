@@ -17,8 +17,8 @@ import (
 // ends with it: the device retries and replays by itself, which is safe because the primary
 // sees its generation.
 func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded bool, c *nbd.Session) (nbd.Device, nbd.Info, error) {
-	// A device soon gives a handshake up and begins another, which joins the same open. Its leaving goes unnoticed here,
-	// so a longer wait would let abandoned handshakes take all connections.
+	// A device soon gives a handshake up and begins another, which joins the same open. Across a broken link its leaving
+	// goes unnoticed, so a longer wait would let abandoned handshakes take all connections.
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
 	_, version, importID := naming.SplitName(r.Name)
