@@ -81,19 +81,14 @@ func (f *FS) forbidIf(in *inode, appends bool) error {
 	return f.forbid(in, anyFlag)
 }
 
-// unprotected returns ErrPerm if one of the inodes has a flag. It is for the trash, which
+// unprotected returns ErrPerm if an inode has a flag. It is for the trash, which
 // must not take a file whose removal is then refused.
-func (f *FS) unprotected(inodes ...uint64) error {
-	for _, ino := range inodes {
-		flags, err := f.trash.c.Flags(ino)
-		if err != nil {
-			return failure(err)
-		}
-		if flags != 0 {
-			return ErrPerm
-		}
+func (f *FS) unprotected(ino uint64) error {
+	flags, err := f.trash.c.Flags(ino)
+	if err == nil && flags != 0 {
+		return ErrPerm
 	}
-	return nil
+	return failure(err)
 }
 
 // permitted returns ErrPerm unless the flags of all inodes of a rename allow it.

@@ -547,6 +547,11 @@ func (c *Client) Unlink(parent uint64, name string) error {
 // UnlinkUnchanged is Unlink, but returns ErrStale if the name has another inode, size or
 // modification time than in seen, which may be nil.
 func (c *Client) UnlinkUnchanged(parent uint64, name string, seen *Attr) error {
+	if seen != nil && c.Trash() != 0 { // The trash must not take a file that then stays.
+		if err := c.f.requireEntryUnchanged(parent, name, seen); err != nil {
+			return err
+		}
+	}
 	if err := c.bury(parent, name); err != nil {
 		return err
 	}
@@ -559,6 +564,21 @@ func requireUnchanged(in *inode, seen *Attr) error {
 		return ErrStale
 	}
 	return nil
+}
+
+// requireEntryUnchanged is requireUnchanged for what a name means now.
+func (f *FS) requireEntryUnchanged(parent uint64, name string, seen *Attr) error {
+	if err := f.enter(); err != nil {
+		return err
+	}
+	defer f.exit()
+	dir, in, _, err := f.lockEntry(parent, name)
+	if err != nil {
+		return err
+	}
+	defer f.release(dir)
+	defer f.release(in)
+	return requireUnchanged(in, seen)
 }
 
 // Rmdir removes an empty directory.
@@ -739,10 +759,11 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 			return err
 		}
 	}
+	m.f, m.exchange, m.noReplace = f, flags&RenameExchange != 0, flags&RenameNoReplace != 0
 	if flags == 0 && f.trash.keep.Load() != 0 {
 		a, err := f.trash.c.Lookup(parent, name)
 		if err == nil && !a.IsDir() && (parent != newParent || name != newName) {
-			if err = f.unprotected(parent, a.Ino); err == nil {
+			if err = m.rehearse(parent, name, newParent, newName); err == nil {
 				err = c.bury(newParent, newName)
 			}
 		}
@@ -750,7 +771,6 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 			return err
 		}
 	}
-	m.f, m.exchange, m.noReplace = f, flags&RenameExchange != 0, flags&RenameNoReplace != 0
 	return c.rename(parent, name, newParent, newName, m)
 }
 
@@ -776,7 +796,7 @@ func (c *Client) rename(parent uint64, name string, newParent uint64, newName st
 	}
 	same := m.in == m.victim
 	b := f.index.batch()
-	err := cmp.Or(m.check(), m.permitted(), requireUnchanged(m.victim, m.seen))
+	err := m.refusal()
 	if err == nil && !same {
 		c.mark(b, 0)
 		b.note(m.do(b))
@@ -961,6 +981,26 @@ func (m *move) unlock() {
 	if m.moving {
 		m.f.moves.Unlock()
 	}
+}
+
+// refusal returns why a locked rename may not be, or nil.
+func (m *move) refusal() error {
+	return cmp.Or(m.check(), m.permitted(), requireUnchanged(m.victim, m.seen))
+}
+
+// rehearse returns the refusal that a rename would meet now. The trash must not take a file that then stays.
+func (m *move) rehearse(parent uint64, name string, newParent uint64, newName string) error {
+	if err := m.f.enter(); err != nil {
+		return err
+	}
+	defer m.f.exit()
+	trial := *m
+	trial.name, trial.newName = name, newName
+	if err := trial.lock(parent, newParent); err != nil {
+		return err
+	}
+	defer trial.unlock()
+	return trial.refusal()
 }
 
 // check says whether the rename may be.
