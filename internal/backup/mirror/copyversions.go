@@ -160,6 +160,9 @@ func (g *Manager) receiveBacklog(ctx context.Context, m catalog.Mirror, index in
 		return err
 	}
 	defer p.close()
+	if paid, err := p.pace(ctx, 0, oneStep()); !paid {
+		return err
+	}
 	c, current := g.newCopier(m, index, o, p), m.VersionOf(m.Current(), o.ID())
 	c.stopBy(m.Current().Time.Add(m.Interval))
 	if err = c.copyMissing(ctx); errors.Is(err, atoll.ErrNotExist) { // The list may have changed since it was read.

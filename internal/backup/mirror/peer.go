@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,7 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/pki"
-	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/base/textfile"
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -36,14 +34,14 @@ type dialer struct {
 	cat *catalog.Catalog
 	mu  struct {
 		sync.Mutex
-		answered map[string]int           // answered maps a remote to the index of the address that answered last.
-		rates    map[string]*qos.ByteRate // rates maps a remote to the limiter that its transfers share.
+		answered map[string]int       // answered maps a remote to the index of the address that answered last.
+		debts    map[string]*rateDebt // debts maps a remote to the account that its transfers share.
 	}
 }
 
 func newDialer(cat *catalog.Catalog) *dialer {
 	d := &dialer{cat: cat}
-	d.mu.answered, d.mu.rates = map[string]int{}, map[string]*qos.ByteRate{}
+	d.mu.answered, d.mu.debts = map[string]int{}, map[string]*rateDebt{}
 	return d
 }
 
@@ -246,17 +244,4 @@ func (p *peer) explainMissing(m catalog.Mirror, err error) error {
 	}
 	return api.WithHint(fmt.Errorf("remote %q does not have mirror %q any more: %w", p.remote.Name, m.Name, atoll.ErrNotExist),
 		fmt.Sprintf("%q ends it here too, and leaves the media writable", "atoll mirror rm "+m.Name))
-}
-
-// pace waits as long as the remote's rate wants for n more bytes.
-func (p *peer) pace(ctx context.Context, n int) error {
-	d := p.dialer
-	d.mu.Lock()
-	rate := cmp.Or(d.mu.rates[p.remote.Identity], new(qos.ByteRate))
-	d.mu.rates[p.remote.Identity] = rate
-	d.mu.Unlock()
-	if rate.Wait(ctx, n, func() int64 { return cmp.Or(d.cat.State().Remotes[p.remote.Name], p.remote).Rate }) != nil {
-		return context.Cause(ctx)
-	}
-	return nil
 }

@@ -48,6 +48,9 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 		return err
 	}
 	defer p.close()
+	if paid, err := p.pace(ctx, 0, oneStep()); !paid {
+		return err
+	}
 
 	// An earlier primary must not record progress after this one has discarded its pages (MR6).
 	at, err := g.changeProgress(ctx, m, index, o.Medium().Epoch(), func(*catalog.MirrorProgress) {})
@@ -237,7 +240,7 @@ func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *cata
 		if err != nil {
 			return false, in.peer.named(err)
 		}
-		if err := in.peer.pace(ctx, len(batch.Data)); err != nil {
+		if _, err := in.peer.pace(ctx, len(batch.Data), more); err != nil {
 			return false, err
 		}
 		err = eachExtent(batch, func(e *atollv1.Extent, data []byte) error {
