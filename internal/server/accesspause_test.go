@@ -42,7 +42,7 @@ func testRestorePausesAccess(t *testing.T) {
 	ofBob, ofRoot := certificate("bob"), certificate(catalog.Root)
 	join := func(host string) *Server {
 		gateway := r.start(r.config(0, "--host", host, "--roles", "gateway", "--join", cfg.Listen, "--token", token(t, s, 0)))
-		eventually(t, "its token counts", func() bool { return s.membership.PeerGrant(gateway.home.Token) != nil })
+		eventually(t, "its token counts", func() bool { return s.membership.RootTokens.PeerGrant(gateway.home.Token) != nil })
 		mustStop(t, gateway)
 		return gateway
 	}
@@ -78,7 +78,7 @@ func testRestorePausesAccess(t *testing.T) {
 	if who, mark, err := s.logins.Now(ctx, catalog.Root); err != nil || !who.Root || mark == rootsMark {
 		t.Errorf("root's token must open the console, and its password's sessions must end: %+v, %v", who, err)
 	}
-	if s.membership.PeerGrant(absent.home.Token) != nil {
+	if s.membership.RootTokens.PeerGrant(absent.home.Token) != nil {
 		t.Error("the token of a server that is down counts")
 	}
 	eventually(t, "the revocation is recorded again", func() bool {
@@ -101,7 +101,7 @@ func testRestorePausesAccess(t *testing.T) {
 		}
 	}
 	want(t, useKey(), atoll.ErrDenied)
-	if s.membership.PeerGrant(absent.home.Token) == nil || s.membership.PeerGrant(revoked.home.Token) != nil || !s.cat.State().DeletionPaused() {
+	if s.membership.RootTokens.PeerGrant(absent.home.Token) == nil || s.membership.RootTokens.PeerGrant(revoked.home.Token) != nil || !s.cat.State().DeletionPaused() {
 		t.Error("want only the revoked server's token refused, and deletion still paused")
 	}
 }
@@ -118,7 +118,7 @@ func TestRetiredServerEnds(t *testing.T) {
 func testRetiredServerEnds(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
 	first := start(t, testConfig(t, testDir(t), "--host", "first"), Options{})
-	counts := func(s *Server) bool { return first.membership.PeerGrant(s.home.Token) != nil }
+	counts := func(s *Server) bool { return first.membership.RootTokens.PeerGrant(s.home.Token) != nil }
 	valid := func(s *Server) bool {
 		c := first.cat.State().Certificates["server/"+s.home.ID()]
 		return c.Valid()

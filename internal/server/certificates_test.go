@@ -61,7 +61,7 @@ func TestRevokeServer(t *testing.T) {
 		return err
 	}
 	eventually(t, "its token counts at another server", func() bool { return withItsToken() == nil })
-	grant := first.membership.PeerGrant(gate.home.Token)
+	grant := first.membership.RootTokens.PeerGrant(gate.home.Token)
 	if grant == nil || grant.Attachments.Err() != nil {
 		t.Fatal("its token has no live grant")
 	}

@@ -49,7 +49,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 
 // startFrontends starts the gateways. The HTTP routes that they add are served by serveAPI.
 func (s *Server) startFrontends(ctx, _ context.Context) error {
-	s.logins.Tokens = s.membership
+	s.logins.Tokens = s.membership.RootTokens
 	if s.cfg.PublicCert != "" {
 		supplied, err := pki.LoadSupplied(s.cfg.PublicCert, s.cfg.PublicKey, s.log)
 		if err != nil {

@@ -20,7 +20,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	o := api.Options{Services: s.control.Services, Faults: s.opts.Faults, Logins: s.logins, Rights: s.control.Gate, Auditor: s.control.Auditor,
 		Monitor: s.monitor, Healthy: s.healthy, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, listen.PolicyFor(s.cfg.PrivateMetrics, s.cfg.Listen))}
-	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.TokenGrant
+	o.Cluster, o.PeerGrant = s.cluster.ID.String(), s.membership.RootTokens.TokenGrant
 	o.SignOn = s.signOn
 	o.TLS = listen.PolicyFor(listen.LoginUnlessTrusted, s.cfg.Listen).TLS
 	tcp, unix := api.NewHandlers(o)

@@ -16,7 +16,7 @@ func TestRemovedControllerRetires(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
 	first := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, first)
-	counts := func(s *Server) bool { return first.membership.PeerGrant(s.home.Token) != nil }
+	counts := func(s *Server) bool { return first.membership.RootTokens.PeerGrant(s.home.Token) != nil }
 	retiring := func(s *Server) bool { return first.cat.State().Certificates["server/"+s.home.ID()].Retiring }
 	removed := func(roles string) *Server {
 		s := start(t, testConfig(t, testDir(t), "--roles", roles, "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})

@@ -27,7 +27,7 @@ func testNBDEndsWithItsToken(t *testing.T) {
 	leaving := start(t, testConfig(t, testDir(t), "--host", "leaving", "--roles", "node,gateway", "--disk", testDir(t),
 		"--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
 	eventually(t, "its token counts", func() bool {
-		return first.membership.PeerGrant(leaving.home.Token) != nil && first.cat.State().RolesOf(leaving.home.ID()).Nodes > 0 &&
+		return first.membership.RootTokens.PeerGrant(leaving.home.Token) != nil && first.cat.State().RolesOf(leaving.home.ID()).Nodes > 0 &&
 			first.cat.State().Certificates["server/"+first.home.ID()].BindsTokens
 	})
 	clienttest.CreateVolume(t, first, "disk", "")

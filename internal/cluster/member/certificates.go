@@ -77,7 +77,7 @@ func (s *Membership) HeedRevoked(ctx context.Context) {
 	defer again.Stop()
 	for {
 		changed := s.cat.Changed()
-		s.reviewTokens()
+		s.RootTokens.review()
 		st := s.cat.State()
 		now := revokedIn(st)
 		forgotten := slices.DeleteFunc(slices.Sorted(maps.Keys(servers)), func(id string) bool { return now.Members[id] })

@@ -100,6 +100,9 @@ type Options struct {
 // Membership is one server's part in a cluster: its connection to etcd, its role as a
 // controller, and its certificate. It serves the calls of the API about these.
 type Membership struct {
+	// RootTokens may be used after OpenCatalog.
+	RootTokens *RootTokens
+
 	cfg         *Config
 	opts        Options
 	home        *Home
@@ -111,7 +114,6 @@ type Membership struct {
 	fail        func(error)
 	wg          *sync.WaitGroup
 	log         *slog.Logger
-	tokens      tokenGrants
 
 	// The fields below are set during startup.
 	cat          *catalog.Catalog
@@ -123,11 +125,12 @@ type Membership struct {
 
 // New returns a membership that has not reached etcd yet.
 func New(o Options) *Membership {
-	return &Membership{
+	s := &Membership{
 		cfg: o.Config, opts: o, home: o.DataDir, peerClients: o.Peers, etcdAccess: newEtcdAccess(), session: o.Session, leads: o.Leads,
 		note: o.Note, fail: o.Fail, wg: o.Group, log: o.Log, stopPolling: func() {}, stopFallback: func() {},
-		tokens: tokenGrants{by: map[string]tokenGrant{}},
 	}
+	s.RootTokens = &RootTokens{home: s.home, state: func() *catalog.State { return s.cat.State() }, by: map[string]tokenGrant{}}
+	return s
 }
 
 // Catalog returns what OpenCatalog has loaded, and the cluster's record at that time.

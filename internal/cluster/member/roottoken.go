@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // tokenHash hashes the secret in root's token. The part before it changes with the CA.
@@ -23,10 +24,13 @@ func tokenHash(token string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// tokenGrants has a grant for each token of another server that was used here, by its hash.
-type tokenGrants struct {
-	mu sync.Mutex // mu guards by, and is held while a token is checked, so that no review misses a grant.
-	by map[string]tokenGrant
+// RootTokens decides which servers' root tokens count here, and ends their grants when they no longer do.
+type RootTokens struct {
+	home  *Home
+	state func() *catalog.State
+
+	mu sync.Mutex            // mu guards by, and is held while a token is checked, so that no review misses a grant.
+	by map[string]tokenGrant // by has a grant for each token of another server that was used here, by its hash.
 }
 
 type tokenGrant struct {
@@ -35,37 +39,37 @@ type tokenGrant struct {
 }
 
 // PeerGrant returns the grant of another server's root token, or nil if token is none. TokenGrant adds the stamp.
-func (s *Membership) PeerGrant(token string) *api.Grant {
+func (r *RootTokens) PeerGrant(token string) *api.Grant {
 	hash := tokenHash(token)
-	s.tokens.mu.Lock()
-	defer s.tokens.mu.Unlock()
-	if !s.acceptsToken(hash) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.accepts(hash) {
 		return nil
 	}
-	if _, ok := s.tokens.by[hash]; !ok {
+	if _, ok := r.by[hash]; !ok {
 		life, end := context.WithCancel(context.Background())
-		s.tokens.by[hash] = tokenGrant{&api.Grant{Account: life, Login: life, Attachments: life}, end}
+		r.by[hash] = tokenGrant{&api.Grant{Account: life, Login: life, Attachments: life}, end}
 	}
-	return s.tokens.by[hash].grant
+	return r.by[hash].grant
 }
 
-// reviewTokens ends the grants of tokens that are no longer accepted.
-func (s *Membership) reviewTokens() {
-	s.tokens.mu.Lock()
-	defer s.tokens.mu.Unlock()
-	for hash, g := range s.tokens.by {
-		if !s.acceptsToken(hash) {
+// review ends the grants of tokens that are no longer accepted.
+func (r *RootTokens) review() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for hash, g := range r.by {
+		if !r.accepts(hash) {
 			g.end()
-			delete(s.tokens.by, hash)
+			delete(r.by, hash)
 		}
 	}
 }
 
-// acceptsToken reports whether hash is that of another server's token. A token counts while its server has a valid
+// accepts reports whether hash is that of another server's token. A token counts while its server has a valid
 // certificate, which lies in the same directory and grants as much. During a rotation, either CA may have signed that.
 // It ends with the server's last role. A restored catalog may not know of that end, so until access is resumed the server must run.
-func (s *Membership) acceptsToken(hash string) bool {
-	st, self := s.cat.State(), s.home.Identity.Member()
+func (r *RootTokens) accepts(hash string) bool {
+	st, self := r.state(), r.home.Identity.Member()
 	trusted := []string{self.CAHash(), st.Authorities.Signing.Hash, st.Authorities.Former.Hash}
 	for _, c := range st.Certificates {
 		if hash != "" && c.Server != self.ID() && subtle.ConstantTimeCompare([]byte(c.TokenHash), []byte(hash)) == 1 {

@@ -9,13 +9,13 @@ import (
 // The NBD access keys that a root token fetches are bound to its stamp, which is its hash, and end with the token.
 
 // TokenGrant returns the grant of any server's root token, or nil if token is none.
-func (s *Membership) TokenGrant(token string) *api.Grant {
+func (r *RootTokens) TokenGrant(token string) *api.Grant {
 	life, stamp := context.Background(), tokenHash(token) // This server's own token lasts as long as the process.
 	if stamp == "" {
 		return nil
 	}
-	if stamp != tokenHash(s.home.Token) {
-		g := s.PeerGrant(token)
+	if stamp != tokenHash(r.home.Token) {
+		g := r.PeerGrant(token)
 		if g == nil {
 			return nil
 		}
@@ -25,9 +25,9 @@ func (s *Membership) TokenGrant(token string) *api.Grant {
 }
 
 // TokenStamps implements auth.Tokens.
-func (s *Membership) TokenStamps() []string {
-	stamps := []string{tokenHash(s.home.Token)}
-	for _, c := range s.cat.State().Certificates {
+func (r *RootTokens) TokenStamps() []string {
+	stamps := []string{tokenHash(r.home.Token)}
+	for _, c := range r.state().Certificates {
 		if c.TokenHash != "" {
 			stamps = append(stamps, c.TokenHash)
 		}
@@ -36,6 +36,6 @@ func (s *Membership) TokenStamps() []string {
 }
 
 // TokenWorks implements auth.Tokens.
-func (s *Membership) TokenWorks(stamp string) bool {
-	return stamp == tokenHash(s.home.Token) || s.acceptsToken(stamp)
+func (r *RootTokens) TokenWorks(stamp string) bool {
+	return stamp == tokenHash(r.home.Token) || r.accepts(stamp)
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -15,14 +16,30 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/disks"
-	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/primary/route"
 )
 
+// membershipCalls is what memberService uses of a member.Membership.
+type membershipCalls interface {
+	ListControllers(context.Context, *atollv1.ListControllersRequest) (*atollv1.ListControllersResponse, error)
+	AddController(context.Context, *atollv1.AddControllerRequest) (*atollv1.ListControllersResponse, error)
+	RemoveController(context.Context, *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error)
+	TakeOffice(context.Context, *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error)
+	LeaveOffice(context.Context, *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error)
+	RenewCertificate(context.Context, *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error)
+	ListCertificates(context.Context, *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error)
+	RevokeCertificate(context.Context, *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error)
+	ReplaceAuthority(context.Context, *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error)
+	ShareAuthority(context.Context, *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error)
+	ListTokens(context.Context, *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error)
+	RevokeToken(context.Context, *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error)
+	WriteBackup(context.Context, io.Writer) error
+}
+
 // memberService leaves the calls about controllers, certificates and tokens to the Membership.
 type memberService struct {
-	*member.Membership
+	membershipCalls
 	cat       *catalog.Catalog
 	router    *route.Router
 	session   func() *catalog.Session

@@ -88,7 +88,7 @@ func New(o Options) *API {
 		note: o.Note, log: o.Log, isNode: o.Node, isDemo: o.Demo, repairFrom: o.RepairFrom, version: o.Version,
 	}
 	hosts := &hostService{cat: o.Catalog, router: o.Router, membership: o.Membership, session: o.Session}
-	members := &memberService{Membership: o.Membership, cat: o.Catalog, router: o.Router, session: o.Session, describer: describe, stopping: o.Stopping, log: o.Log}
+	members := &memberService{membershipCalls: o.Membership, cat: o.Catalog, router: o.Router, session: o.Session, describer: describe, stopping: o.Stopping, log: o.Log}
 	volumes := &volumeService{
 		cat: o.Catalog, media: o.Media, router: o.Router, policies: m.Policies, records: m.Records, remover: m.Remover, describer: describe, finder: lookup, writers: writers,
 		checker: checker, calls: calls, monitor: o.Health, logins: o.Auth, quotas: o.Quotas, stats: o.Stats, session: o.Session, note: o.Note, stopping: o.Stopping,
