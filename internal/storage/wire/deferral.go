@@ -1,7 +1,7 @@
 package wire
 
 // markDeferrable tells the node that it may defer the request in favor of its clients.
-// The mark lies in a field that the method does not use, so older nodes ignore it.
+// The mark lies in a field that the method does not use otherwise.
 func (r *request) markDeferrable(m method) {
 	switch m {
 	case mRead, mFetch, mVerify:

@@ -119,7 +119,7 @@ func (l *link) gone(c *conn, made bool, cause error) {
 	defer l.mu.Unlock()
 	if l.mu.conn == c {
 		l.mu.conn = nil
-		l.offered.Store(0) // The next server may be of a release that makes no offers.
+		l.offered.Store(0) // The next server may make no offers.
 	}
 	if made {
 		l.mu.fails, l.mu.cause = 0, nil
