@@ -18,10 +18,12 @@ type WriteOp struct {
 	Err     error // the outcome
 }
 
+func (op *WriteOp) run() { op.Err = op.File.WriteVec(op.Vec, op.Off, op.Durable) }
+
 // Together writes to several files at once. Writes that go straight to disks
 // are handed to the kernel in one call, which costs one sleep of the thread
-// instead of one for each and lets the disks work side by side; all others are
-// done one after another. It belongs to one goroutine at a time.
+// instead of one for each and lets the disks work side by side; all others go
+// through a Queue. It belongs to one goroutine at a time.
 type Together struct {
 	ctx    uintptr // of the kernel's asynchronous I/O; 0 if there is none
 	tried  bool
@@ -89,11 +91,17 @@ func (t *Together) write(ops []WriteOp) {
 		}
 	}
 	sent := t.submit(n)
+	var others Queue
 	for i := range ops {
-		if op := &ops[i]; !t.has(op, sent) {
-			op.Err = op.File.WriteVec(op.Vec, op.Off, op.Durable)
+		switch op := &ops[i]; {
+		case t.has(op, sent):
+		case i == len(ops)-1:
+			op.run()
+		default:
+			others.Go(op.run)
 		}
 	}
+	others.Wait()
 	t.await(sent)
 	for i := range n {
 		clear(t.vecs[i].list[:t.blocks[i].size])
@@ -190,7 +198,7 @@ func (t *Together) await(sent int) {
 			case e.res == t.sizes[e.data]:
 				op.Err = nil
 			case e.res == -int64(unix.EINVAL) || e.res == -int64(unix.EAGAIN) || e.res >= 0:
-				op.Err = op.File.WriteVec(op.Vec, op.Off, op.Durable)
+				op.run()
 			default:
 				op.Err = wrap("write", op.File.(*dirFile).name, unix.Errno(-e.res))
 			}

@@ -92,13 +92,20 @@ func (n *Node) hasAmpleSpace() bool {
 
 // writeAhead writes the zeros of a round. They come after all of its runs, which thus get the last free space.
 func writeAhead(list []*haul) {
+	var writes host.Queue
 	for _, h := range list {
 		for _, r := range h.runs {
-			if r.ahead > 0 && r.err == nil && r.writeZeros() == nil { // After a failure, the file grows with each run.
-				r.seg.filled = r.end() + r.ahead
+			if r.ahead == 0 || r.err != nil {
+				continue
 			}
+			writes.Go(func() {
+				if r.writeZeros() == nil { // After a failure, the file grows with each run.
+					r.seg.filled = r.end() + r.ahead
+				}
+			})
 		}
 	}
+	writes.Wait()
 }
 
 // writeZeros writes the zeros that follow a run. The run's sync makes them durable.

@@ -314,13 +314,20 @@ func (r *part) end() atoll.BlockNo { return r.base + atoll.BlockNo(len(r.crcs)) 
 
 // write writes the round's runs, durably but for those that are flushed later.
 func (h *haul) write() {
-	for _, r := range h.runs {
-		if len(r.vec) == 0 || r.err != nil {
-			continue
+	var writes host.Queue
+	for i, r := range h.runs {
+		switch {
+		case len(r.vec) == 0 || r.err != nil:
+		case len(r.crcs) > mediumRun || i == len(h.runs)-1: // Large writes side by side would make a hard disk seek between them.
+			r.write()
+		default:
+			writes.Go(r.write)
 		}
-		r.err = r.seg.handle.file.WriteVec(r.vec, r.base.Bytes(), !r.loose)
 	}
+	writes.Wait()
 }
+
+func (r *part) write() { r.err = r.seg.handle.file.WriteVec(r.vec, r.base.Bytes(), !r.loose) }
 
 // flushShared reports whether a flush of the disk, by a sync of any file, makes
 // the run durable: it bypasses the page cache and changes nothing but the

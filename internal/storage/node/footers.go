@@ -35,19 +35,30 @@ func (n *Node) writeFooter(ctx context.Context, s *seg, foot *segment.Footer) er
 	return nil
 }
 
-// writeFooters writes one footer at a time, so that others who use the disk wait for one at most, and then flushes all.
+// writeFooters writes the footers, and then flushes all.
 func (n *Node) writeFooters(list []*footerWrite) {
-	var loose []*looseWrite
-	alone := len(list) == 1
+	if len(list) == 1 {
+		list[0].write(true)
+		return
+	}
+	var writes host.Queue
 	for _, w := range list {
-		buf := host.Alloc(int(w.bytes))
-		w.foot.Encode(buf.Bytes())
-		w.err = w.file.WriteVec([][]byte{buf.Bytes()}, w.off, alone)
-		buf.Release()
-		if w.err == nil && !alone {
+		writes.Go(func() { w.write(false) })
+	}
+	writes.Wait()
+	var loose []*looseWrite
+	for _, w := range list {
+		if w.err == nil {
 			w.shared = n.sharedFlush && w.file.Direct()
 			loose = append(loose, &w.looseWrite)
 		}
 	}
 	flushWrites(loose)
+}
+
+func (w *footerWrite) write(durable bool) {
+	buf := host.Alloc(int(w.bytes))
+	defer buf.Release()
+	w.foot.Encode(buf.Bytes())
+	w.err = w.file.WriteVec([][]byte{buf.Bytes()}, w.off, durable)
 }
