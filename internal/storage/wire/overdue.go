@@ -12,9 +12,12 @@ import (
 // MaxQueueTime is how long a request may wait at a node that completes others.
 const MaxQueueTime = 2 * time.Minute
 
-// activity records when a node last completed a request, in Unix nanoseconds. A node whose writes hang can still read
-// from its caches, so reads excuse no write.
-type activity struct{ wrote, read atomic.Int64 }
+// activity records when a node last completed a request, as the monotonic time since began. A node whose writes hang
+// can still read from its caches, so reads excuse no write.
+type activity struct {
+	began       time.Time
+	wrote, read atomic.Int64
+}
 
 // writes reports whether a method has to make something durable.
 func (m method) writes() bool {
@@ -30,9 +33,9 @@ func (m method) bookkeeping() bool {
 func (a *activity) completed(m method) {
 	switch {
 	case m.writes():
-		a.wrote.Store(time.Now().UnixNano())
+		a.wrote.Store(int64(time.Since(a.began)))
 	case m.carries(true):
-		a.read.Store(time.Now().UnixNano())
+		a.read.Store(int64(time.Since(a.began)))
 	}
 }
 
@@ -50,5 +53,5 @@ func (k *call) overdue(now time.Time) bool {
 	if !k.method.writes() {
 		last = max(last, k.node.read.Load())
 	}
-	return now.Sub(time.Unix(0, last)) > atoll.RequestTimeout
+	return now.Sub(k.node.began)-time.Duration(last) > atoll.RequestTimeout
 }

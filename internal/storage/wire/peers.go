@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
@@ -71,7 +72,7 @@ func (p *Peers) Client(addr string, node atoll.NodeID, incarnation atoll.UUID) *
 	}
 	e.refs++
 	release := sync.OnceFunc(func() { p.release(addr, e) })
-	return &Client{links: e.links, forwarding: e.forwarding, node: node, incarnation: incarnation, release: release}
+	return &Client{activity: activity{began: time.Now()}, links: e.links, forwarding: e.forwarding, node: node, incarnation: incarnation, release: release}
 }
 
 func (p *Peers) newLink(addr string) *link {
