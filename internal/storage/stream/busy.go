@@ -130,18 +130,11 @@ func (w watched) durable(ctx context.Context, request func() error) error {
 	if !qos.Deferrable(ctx) {
 		return w.await(ctx, request)
 	}
-	again := w.progress.repairLate.Load()
-	if again {
-		if err := w.nodes.retries.Wait(ctx); err != nil {
-			return err
-		}
-	}
-	err := w.await(ctx, request)
-	w.progress.repairLate.Store(errors.Is(err, atoll.ErrTimeout))
-	if again && err == nil {
-		w.nodes.retries.Succeeded()
-	}
-	return err
+	return w.nodes.retries.Attempt(ctx, w.progress.repairLate.Load(), func() error {
+		err := w.await(ctx, request)
+		w.progress.repairLate.Store(errors.Is(err, atoll.ErrTimeout))
+		return err
+	})
 }
 
 // await runs a request in its turn. A process has a bounded number of them at a node, so that its connection keeps

@@ -108,7 +108,8 @@ func (n *Nodes) pause(id atoll.NodeID) time.Duration {
 }
 
 // mayReturn reports whether a writer may give up a segment for one with all replicas. A node that has failed
-// and has not restarted is tried by one writer at a time, until it has completed an append (W7).
+// is tried by one writer at a time, until it has completed an append (W7). So is one that has restarted, because it is
+// up in the catalog while it still reads its disk.
 func (n *Nodes) mayReturn() bool {
 	st, now := n.State(), time.Now()
 	n.mu.Lock()
@@ -116,8 +117,9 @@ func (n *Nodes) mayReturn() bool {
 	may, onTrial := false, false
 	for id, s := range n.mu.suspects {
 		rec := st.Nodes[id]
-		active := rec.Up && rec.State == catalog.NodeActive && !rec.Report.ReadOnly && !now.Before(s.until)
-		if !active || s.process != rec.Process || s.unreachable || !n.progressOf(id).unproven.Load() {
+		active := rec.Up && rec.State == catalog.NodeActive && !rec.Report.ReadOnly
+		due := s.process != rec.Process || !now.Before(s.until) && !s.unreachable
+		if !active || !due || !n.progressOf(id).unproven.Load() {
 			continue
 		}
 		if onTrial = true; now.Sub(s.tried) >= time.Second {

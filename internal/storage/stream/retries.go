@@ -48,19 +48,19 @@ func (b *RetryBudget) Attempt(ctx context.Context, isRetry bool, try func() erro
 	if !isRetry {
 		return try()
 	}
-	if err := b.Wait(ctx); err != nil {
+	if err := b.wait(ctx); err != nil {
 		return err
 	}
 	ProgressOf(ctx)() // A retry that has waited long would otherwise time out at once.
 	err := try()
 	if err == nil {
-		b.Succeeded()
+		b.succeeded()
 	}
 	return err
 }
 
-// Wait returns once a retry may begin, or with ErrTimeout when ctx ends.
-func (b *RetryBudget) Wait(ctx context.Context) error {
+// wait returns once a retry may begin, or with ErrTimeout when ctx ends.
+func (b *RetryBudget) wait(ctx context.Context) error {
 	for backoff := retry.NewBackoff(10*time.Millisecond, retryEvery); !b.Allow(); {
 		if backoff.Wait(ctx) != nil {
 			return fmt.Errorf("wait to retry: %v: %w", errNoRetry, atoll.ErrTimeout)
@@ -69,8 +69,8 @@ func (b *RetryBudget) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Succeeded notes that a retry has had success.
-func (b *RetryBudget) Succeeded() {
+// succeeded notes that a retry has had success.
+func (b *RetryBudget) succeeded() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fullAt = b.fullAt.Add(-2 * retryEvery)

@@ -61,7 +61,7 @@ func refusedClass(err error) Class {
 
 // A node sets aside the whole size of an open segment, so sizes follow what is written.
 const (
-	// firstBlocks is the size of a lane's first segment (256 KiB); each further one has
+	// firstBlocks is the least size of a lane's first segment (256 KiB); each further one has
 	// twice what the one before held and what waits, up to the size of the policy.
 	firstBlocks = 64
 	// markBlocks is the size of a hot segment in the last reserve. It is for discards, and
@@ -105,7 +105,7 @@ func (c *writerCore) asksAhead() bool {
 	if s.size >= c.cfg.segment {
 		return s.end >= s.size/4
 	}
-	return s.size > firstBlocks && s.end >= s.size-s.size/4
+	return s.size >= 2*firstBlocks && s.end >= s.size-s.size/4
 }
 
 // segmentSize returns the size of a segment on nodes of which the fullest has space s,
@@ -151,6 +151,8 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	maxSize := atoll.BlockNo(p.Segment)
 	if !o.Grow {
 		d.wanted = maxSize
+	} else if d.wanted == firstBlocks { // Media that begin together, as after a failover, must not fill their segments together.
+		d.wanted += atoll.BlockNo(o.Medium % firstBlocks)
 	}
 	space := o.Nodes.minSpace(set.Nodes)
 	if class != Ordinary {

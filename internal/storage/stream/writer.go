@@ -683,7 +683,7 @@ func (w *Writer) do(fx effect) {
 		w.stall = stallClock{since: w.core.now}
 		w.opts.Nodes.acknowledged.Store(int64(w.core.share.now()))
 		if w.retrying.Load() && w.retrying.Swap(false) {
-			w.opts.Nodes.retries.Succeeded()
+			w.opts.Nodes.retries.succeeded()
 		}
 		w.ack(fx)
 	case fxFail:
