@@ -60,6 +60,7 @@ type client struct {
 	ends    sessionEnds
 
 	reads, writes patience
+	slots         writeSlots
 
 	unfollow atomic.Pointer[context.CancelFunc] // ends the present watch
 }
@@ -161,7 +162,15 @@ func (c *Catalog) Init(ctx context.Context, want Cluster) (Cluster, error) {
 // if w is empty, whose first Read is one that it deletes. Lost answers are made good by asking again.
 // It reports whether the transaction was done; Got is as it was before it, or
 // why it was not.
-func (c *client) commit(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
+func (c *client) commit(ctx context.Context, w string, t Txn) (res TxnResult, ok bool, err error) {
+	err = c.slots.do(ctx, func() error {
+		res, ok, err = c.commitNow(ctx, w, t)
+		return err
+	})
+	return res, ok, err
+}
+
+func (c *client) commitNow(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
 	start, unknown, backoff := time.Now(), false, retry.NewBackoff(retryWait, retryMax)
 	before := c.rev()
 	defer func() { c.metrics.took(time.Since(start).Seconds()) }()

@@ -75,6 +75,39 @@ func TestSlowRenewalsKeepTheSessionValid(t *testing.T) {
 	})
 }
 
+// slowReads delays the confirmations of renewals.
+type slowReads struct{ slowStore }
+
+func (s slowReads) KeepAlive(ctx context.Context, id LeaseID) error { return s.KV.KeepAlive(ctx, id) }
+
+func TestLeaseLastsWhileTheCatalogAnswers(t *testing.T) {
+	for delay, lasts := range map[time.Duration]bool{atoll.LeaseTTL: true, time.Hour: false} {
+		synctest.Test(t, func(t *testing.T) {
+			store := kv.NewMemory(kv.MemoryOptions{})
+			defer store.Close()
+			var now atomic.Int64
+			c := openCatalog(t, slowReads{slowStore{store.Client("a"), &now}})
+			defer c.Close()
+			s := openSession(t, c, "a")
+			defer s.Close(t.Context())
+			now.Store(int64(delay))
+			time.Sleep(atoll.LeaseUse + atoll.LeaseTTL + atoll.RenewEvery)
+			if _, there := c.State().Processes[s.ID()]; there != lasts {
+				t.Errorf("with answers after %v, the process is recorded: %v", delay, there)
+			}
+			time.Sleep(time.Minute)
+			if s.Valid() {
+				t.Errorf("answers after %v make the session valid", delay)
+			}
+			now.Store(0)
+			time.Sleep(2 * atoll.RenewEvery)
+			if s.Valid() != lasts {
+				t.Errorf("after answers that took %v, the session is valid: %v", delay, s.Valid())
+			}
+		})
+	}
+}
+
 // latePins answers no creation of a pin, and applies the last one just within the timeout of a request.
 type latePins struct {
 	KV

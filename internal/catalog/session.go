@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +30,7 @@ type Session struct {
 	lease   LeaseID
 	gen     int64                      // gen is the catalog's generation at the opening.
 	renewed atomic.Pointer[clock.Mark] // The last renewal that succeeded began then. It is nil after the end.
+	heard   atomic.Pointer[clock.Mark] // The catalog last confirmed the process's record then, however late.
 	lost    chan struct{}
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
@@ -116,6 +116,7 @@ func (s *Session) grant(ctx context.Context) (LeaseID, error) {
 		done()
 		if err == nil {
 			s.renewed.Store(&start)
+			s.heard.Store(&start)
 			return id, nil
 		}
 		// A NOSPACE alarm is cleared within seconds.
@@ -259,104 +260,6 @@ func (s *Session) end() {
 		close(s.lost)
 	}
 }
-
-// extend notes a renewal that was begun at start.
-func (s *Session) extend(start clock.Mark) {
-	s.renewed.Store(&start)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.renewed != nil {
-		close(s.mu.renewed)
-		s.mu.renewed = nil
-	}
-}
-
-// maxRenewals bounds the renewals under way. Each has two requests.
-const maxRenewals = int(2 * atoll.RenewTimeout / atoll.RenewEvery)
-
-// renewal is the outcome of the nth attempt to renew a lease.
-type renewal struct {
-	n     int
-	start clock.Mark
-	err   error
-}
-
-// renew keeps the lease alive until ctx ends or the session is lost. A slow renewal must not hold up the next ones, or
-// two in a row would outlast atoll.LeaseUse. So they overlap, unless the session is suspended.
-func (s *Session) renew(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	t := time.NewTimer(atoll.RenewEvery)
-	defer t.Stop()
-	done := make(chan renewal, maxRenewals)
-	suspended, begun, running, counted := false, 0, 0, 0
-	for {
-		var r renewal
-		select {
-		case <-t.C:
-			t.Reset(atoll.RenewEvery)
-			if running == 0 || running < maxRenewals && s.Valid() {
-				begun, running = begun+1, running+1
-				n := begun
-				s.wg.Go(func() {
-					start, err := s.ask(ctx)
-					done <- renewal{n, start, err}
-				})
-			}
-			continue
-		case r = <-done:
-			running--
-		case <-ctx.Done():
-			return
-		}
-		switch {
-		case ctx.Err() != nil:
-			return
-		case errors.Is(r.err, atoll.ErrNotExist):
-			s.end()
-			s.c.metrics.leaseLost()
-			s.c.log.WarnContext(ctx, "session lost", "process", s.proc.ID, "err", r.err)
-			return
-		case r.n < counted: // A later renewal has succeeded.
-		case r.err == nil:
-			counted = r.n
-			s.extend(r.start)
-			if suspended {
-				suspended = false
-				s.forgetReports() // The store may have been restored from a snapshot.
-				s.c.log.InfoContext(ctx, "session resumed", "process", s.proc.ID)
-			}
-		default:
-			if !suspended && !s.Valid() {
-				suspended = true
-				s.c.metrics.leaseSuspended()
-				s.c.log.WarnContext(ctx, "session suspended: the catalog does not answer", "process", s.proc.ID, "err", r.err)
-			}
-			t.Reset(retryWait)
-		}
-	}
-}
-
-// ask renews the lease once and returns when that began. The renewal counts only if a majority of
-// the catalog's members confirms the process's record (K4). A suspended session confirms first, so
-// that a process which cannot use the catalog lets its lease expire.
-func (s *Session) ask(ctx context.Context) (start clock.Mark, err error) {
-	start = s.c.clock.Mark()
-	steps := []func(context.Context) error{s.keepAlive, s.confirm}
-	if !s.Valid() {
-		slices.Reverse(steps)
-	}
-	for _, step := range steps {
-		ctx, done := context.WithTimeout(ctx, atoll.RenewTimeout)
-		err := step(ctx)
-		if done(); err != nil {
-			return start, err
-		}
-	}
-	return start, nil
-}
-
-func (s *Session) keepAlive(ctx context.Context) error { return s.c.kv.KeepAlive(ctx, s.lease) }
 
 // alive is the condition that the session's lease has not ended.
 func (s *Session) alive() Cmp { return Cmp{Key: processKey(s.proc.ID), Kind: IfExists} }

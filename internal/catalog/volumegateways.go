@@ -63,7 +63,11 @@ func (c *Catalog) RemoveVolumeGateway(ctx context.Context, g VolumeGateway) erro
 func (c *Catalog) changeVolumeGateway(ctx context.Context, g VolumeGateway, t Txn) error {
 	ctx, done := bound(ctx)
 	defer done()
-	if _, err := c.kv.Txn(ctx, t); err != nil {
+	err := c.slots.do(ctx, func() error {
+		_, err := c.kv.Txn(ctx, t)
+		return err
+	})
+	if err != nil {
 		return fmt.Errorf("update the record of gateway %s of volume %v: %w", g.Wire, g.Volume, err)
 	}
 	return nil

@@ -17,7 +17,7 @@ const (
 	LeaseUse = LeaseTTL * 7 / 10
 	// RenewEvery is the time between renewals.
 	RenewEvery = LeaseTTL / 6
-	// RenewTimeout bounds each request of a renewal.
+	// RenewTimeout is how long a renewal may take without suspending the session.
 	RenewTimeout = LeaseTTL / 3
 	// TakeoverWait is how long a successor waits after the last moment at which a renewal can have started.
 	TakeoverWait = LeaseUse * 21 / 20

@@ -8,11 +8,11 @@ import "time"
 // disk would let ReadStopped miss more than it need. So the pause follows what the last commit took.
 const (
 	minCommitPause = 100 * time.Millisecond
-	maxCommitPause = 3 * time.Second
+	maxCommitPause = 8 * time.Second
 	// commitShare says that commits get 1/commitShare of the time.
 	commitShare = 10
 	// backendInterval is the pause of etcd's own commits, which remain for changes without a revision.
-	backendInterval = 10 * time.Second
+	backendInterval = 30 * time.Second
 )
 
 // database is the part of etcd's store that commitDatabase needs.
@@ -21,23 +21,25 @@ type database interface {
 	Commit()
 }
 
-// commitDatabase commits a member's database while that changes, until stop is closed.
-func commitDatabase(db database, stop <-chan struct{}) {
+// commitDatabase commits a member's database while that changes, until stop is closed. It also calls changed soon after
+// each change.
+func commitDatabase(db database, changed func(), stop <-chan struct{}) {
 	var committed int64
-	timer := time.NewTimer(minCommitPause)
-	defer timer.Stop()
+	var due time.Time
 	for {
 		select {
-		case <-timer.C:
+		case <-time.After(minCommitPause):
 		case <-stop:
 			return
 		}
-		pause := minCommitPause
-		if rev := db.Rev(); rev != committed {
+		rev := db.Rev()
+		if rev == committed {
+			continue
+		}
+		if changed(); !time.Now().Before(due) {
 			start := time.Now()
 			db.Commit()
-			committed, pause = rev, min(max(pause, (commitShare-1)*time.Since(start)), maxCommitPause)
+			committed, due = rev, time.Now().Add(min((commitShare-1)*time.Since(start), maxCommitPause))
 		}
-		timer.Reset(pause)
 	}
 }

@@ -32,13 +32,13 @@ func TestDatabaseCommitsKeepToTheirShare(t *testing.T) {
 	}{
 		{slowDatabase{changing: true}, 600},
 		{slowDatabase{changing: true, takes: 200 * time.Millisecond}, 30},
-		{slowDatabase{changing: true, takes: 2 * time.Second}, 12},
+		{slowDatabase{changing: true, takes: 2 * time.Second}, 6},
 		{slowDatabase{}, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			stop := make(chan struct{})
 			time.AfterFunc(time.Minute+time.Millisecond, func() { close(stop) })
-			commitDatabase(&c.db, stop)
+			commitDatabase(&c.db, func() {}, stop)
 			if c.db.commits != c.want {
 				t.Errorf("%+v, want %d commits", c.db, c.want)
 			}
