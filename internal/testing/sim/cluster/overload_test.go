@@ -281,13 +281,17 @@ func (c *loadedCluster) starve() {
 	c.expectWrites(c.writers, reliefLimit, 2*reliefLimit)
 }
 
+// usualOverloads are the runs without SIM_OVERLOAD: those that collapse first.
+var usualOverloads = []string{"no-spares/restart", "hard-disks/restart"}
+
 // TestOverload prints each run's figures, and keeps the trace of one that misses a goal.
 func TestOverload(t *testing.T) {
-	if os.Getenv("SIM_OVERLOAD") == "" {
-		tiertest.Separate(t, "SIM_OVERLOAD=1 go test")
-	}
+	tiertest.Extended(t)
 	path := build(t)
 	for _, row := range overloads() {
+		if os.Getenv("SIM_OVERLOAD") == "" && !slices.Contains(usualOverloads, row.script()) {
+			continue
+		}
 		t.Run(row.script(), func(t *testing.T) {
 			o := program{path: path, script: row.script()}.run(tiertest.SeedOr(t, 1))
 			for line := range strings.Lines(string(o.trace)) {
