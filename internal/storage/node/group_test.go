@@ -145,7 +145,7 @@ func TestBookkeepingSharesFlushes(t *testing.T) {
 			step("seal", func(id atoll.SegmentID) error { return n.Seal(bg(), id, 2, 2) })
 			step("delete", func(id atoll.SegmentID) error { return n.Delete(bg(), id, 3) })
 			n.Abort()
-			if d.deepest > 4 {
+			if d.deepest > 8+3 { // That is the depth of a host.Queue, and single writes beside it.
 				t.Errorf("another user of the disk would have waited for %d writes", d.deepest)
 			}
 		})
