@@ -170,6 +170,7 @@ func (c *client) commit(ctx context.Context, w string, t Txn) (res TxnResult, ok
 	return res, ok, err
 }
 
+// commitNow is commit without the wait for a slot, for the writes on which sessions depend.
 func (c *client) commitNow(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
 	start, unknown, backoff := time.Now(), false, retry.NewBackoff(retryWait, retryMax)
 	before := c.rev()
@@ -268,8 +269,10 @@ func (c *client) read(ctx context.Context, keys ...string) ([]KeyValue, error) {
 func (c *client) query(ctx context.Context, t Txn) (TxnResult, error) {
 	backoff := retry.NewBackoff(retryWait, retryMax)
 	for limit := c.reads.first(); ; limit = c.reads.after(limit) {
+		sent := time.Now()
 		res, err := c.try(ctx, t, limit, &c.reads)
 		if err == nil {
+			c.slots.noteRead(time.Since(sent))
 			return res, nil
 		}
 		if definite(err) || backoff.Wait(ctx) != nil {

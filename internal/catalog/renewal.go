@@ -13,6 +13,10 @@ import (
 // maxRenewals bounds the renewals under way.
 const maxRenewals = int((maxPatience + atoll.LeaseUse) / atoll.RenewEvery)
 
+// maxSuspension is how long late confirmations keep the lease of a suspended session alive. The catalog may be slow only
+// for this process, whose media then have to go to others.
+const maxSuspension = 15 * time.Second
+
 // renewal is the outcome of the nth attempt to renew a lease.
 type renewal struct {
 	n     int
@@ -30,21 +34,26 @@ func (s *Session) renew(ctx context.Context) {
 	done := make(chan renewal, maxRenewals)
 	suspended, begun, running, counted := false, 0, 0, 0
 	var lastErr error
+	var suspendedAt time.Time
 	for {
 		var r renewal
 		select {
 		case <-t.C:
 			t.Reset(atoll.RenewEvery)
 			if !suspended && !s.Valid() {
-				suspended = true
+				suspended, suspendedAt = true, time.Now()
 				s.c.metrics.leaseSuspended()
 				s.c.log.WarnContext(ctx, "session suspended: the catalog does not answer", "process", s.proc.ID, "err", cmp.Or(lastErr, atoll.ErrTimeout))
 			}
 			if running < maxRenewals {
 				begun, running = begun+1, running+1
 				r := renewal{n: begun, start: s.c.clock.Mark()}
+				limit := maxPatience
+				if suspended && time.Since(suspendedAt) >= maxSuspension {
+					limit = atoll.RenewTimeout
+				}
 				s.wg.Go(func() {
-					r.err = s.ask(ctx)
+					r.err = s.ask(ctx, limit)
 					done <- r
 				})
 			}
@@ -78,25 +87,25 @@ func (s *Session) renew(ctx context.Context) {
 }
 
 // ask renews the lease once. The renewal counts only if a majority of the catalog's members confirms the process's
-// record (K4).
+// record within limit (K4).
 //
 // A process that cannot use the catalog has to let its lease expire, so that others take its media over. So without a
 // recent confirmation, it keeps the lease alive only after one. But that may come too late to make the session valid:
 // a catalog that is merely slow would get far more work from the end of a lease.
-func (s *Session) ask(ctx context.Context) error {
+func (s *Session) ask(ctx context.Context, limit time.Duration) error {
 	if s.c.clock.Since(*s.heard.Load()) >= atoll.LeaseUse {
-		if err := s.awaitConfirmation(ctx); err != nil {
+		if err := s.awaitConfirmation(ctx, limit); err != nil {
 			return err
 		}
 		return s.keepAlive(ctx)
 	}
 	kept := make(chan error, 1)
 	go func() { kept <- s.keepAlive(ctx) }()
-	return errors.Join(s.awaitConfirmation(ctx), <-kept)
+	return errors.Join(s.awaitConfirmation(ctx, limit), <-kept)
 }
 
-func (s *Session) awaitConfirmation(ctx context.Context) error {
-	ctx, done := context.WithTimeout(ctx, maxPatience)
+func (s *Session) awaitConfirmation(ctx context.Context, limit time.Duration) error {
+	ctx, done := context.WithTimeout(ctx, limit)
 	defer done()
 	err := s.confirm(ctx)
 	if err == nil {

@@ -80,29 +80,31 @@ type slowReads struct{ slowStore }
 
 func (s slowReads) KeepAlive(ctx context.Context, id LeaseID) error { return s.KV.KeepAlive(ctx, id) }
 
-func TestLeaseLastsWhileTheCatalogAnswers(t *testing.T) {
-	for delay, lasts := range map[time.Duration]bool{atoll.LeaseTTL: true, time.Hour: false} {
+func TestLeaseOutlastsASlowCatalog(t *testing.T) {
+	const withoutAnswers = atoll.LeaseUse + atoll.LeaseTTL + atoll.RenewEvery
+	for _, c := range []struct {
+		delay, length time.Duration
+		lasts         bool
+	}{
+		{atoll.LeaseTTL, maxSuspension, true},
+		{atoll.LeaseTTL, 2 * maxSuspension, false},
+		{time.Hour, withoutAnswers, false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			store := kv.NewMemory(kv.MemoryOptions{})
 			defer store.Close()
-			var now atomic.Int64
-			c := openCatalog(t, slowReads{slowStore{store.Client("a"), &now}})
-			defer c.Close()
-			s := openSession(t, c, "a")
+			var delay atomic.Int64
+			cat := openCatalog(t, slowReads{slowStore{store.Client("a"), &delay}})
+			defer cat.Close()
+			s := openSession(t, cat, "a")
 			defer s.Close(t.Context())
-			now.Store(int64(delay))
-			time.Sleep(atoll.LeaseUse + atoll.LeaseTTL + atoll.RenewEvery)
-			if _, there := c.State().Processes[s.ID()]; there != lasts {
-				t.Errorf("with answers after %v, the process is recorded: %v", delay, there)
+			delay.Store(int64(c.delay))
+			if time.Sleep(c.length); s.Valid() {
+				t.Errorf("%+v: late answers make the session valid", c)
 			}
-			time.Sleep(time.Minute)
-			if s.Valid() {
-				t.Errorf("answers after %v make the session valid", delay)
-			}
-			now.Store(0)
-			time.Sleep(2 * atoll.RenewEvery)
-			if s.Valid() != lasts {
-				t.Errorf("after answers that took %v, the session is valid: %v", delay, s.Valid())
+			delay.Store(0)
+			if time.Sleep(2 * atoll.RenewEvery); s.Valid() != c.lasts {
+				t.Errorf("%+v: afterwards the session is valid: %v", c, s.Valid())
 			}
 		})
 	}

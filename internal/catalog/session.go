@@ -81,7 +81,7 @@ func (c *Sessions) openSession(ctx context.Context, p Process) (*Session, error)
 		return nil, fmt.Errorf("open session of process %v: %w", p.ID, err)
 	}
 	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
+	res, ok, err := c.commitNow(ctx, w, Txn{
 		If:   []Cmp{{Key: processKey(p.ID)}},
 		Then: []Op{{Key: processKey(p.ID), Value: encode(w, p), Lease: s.lease}},
 		Read: []string{processKey(p.ID), keyGeneration},
@@ -99,6 +99,7 @@ func (c *Sessions) openSession(ctx context.Context, p Process) (*Session, error)
 		_ = c.kv.Revoke(ctx, s.lease) // it ends by itself otherwise
 		return nil, fmt.Errorf("open session of process %v: %w", p.ID, err)
 	}
+	s.heard.Store(new(c.clock.Mark()))
 	running, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.renew(running) })
@@ -116,7 +117,6 @@ func (s *Session) grant(ctx context.Context) (LeaseID, error) {
 		done()
 		if err == nil {
 			s.renewed.Store(&start)
-			s.heard.Store(&start)
 			return id, nil
 		}
 		// A NOSPACE alarm is cleared within seconds.
@@ -160,7 +160,7 @@ func (s *Session) record(ctx context.Context, change func(*Process)) error {
 	p := s.Process()
 	change(&p)
 	w := s.c.mark()
-	res, ok, err := s.c.commit(ctx, w, Txn{
+	res, ok, err := s.c.commitNow(ctx, w, Txn{
 		If:   []Cmp{s.alive()},
 		Then: []Op{{Key: processKey(p.ID), Value: encode(w, p), Lease: s.lease}},
 		Read: []string{processKey(p.ID)},

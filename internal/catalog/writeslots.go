@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -33,13 +34,17 @@ type writeSlots struct {
 	running  int              // So many writes wait for a slot or for their answer.
 	crowded  time.Time        // A write last began beside another at this time.
 	took     [2]time.Duration // These are the times of the last two writes that followed each other, so one stall changes nothing.
+	distance time.Duration    // It is the time of the quickest read, which no slot can save.
 	measured time.Time        // The later of those ended at this time.
 }
 
-// do calls write, at the start of the next slot if there are slots.
+// do calls write, at the start of the next slot if there are slots and ctx leaves ample time.
 func (s *writeSlots) do(ctx context.Context, write func() error) error {
 	wait := s.enter()
 	defer s.leave()
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= maxPatience {
+		wait = 0
+	}
 	if wait > 0 && retry.Sleep(ctx, wait) != nil {
 		return fmt.Errorf("wait to write to a slow catalog: %w", atoll.ErrTimeout)
 	}
@@ -59,7 +64,7 @@ func (s *writeSlots) enter() time.Duration {
 	if s.running++; s.running > 1 {
 		s.crowded = now
 	}
-	took, slot := min(s.took[0], s.took[1]), minSlot
+	took, slot := min(s.took[0], s.took[1])-s.distance, minSlot
 	if slot < slotWrites*took {
 		slot = maxSlot // It still begins together with a slot of servers that judge differently.
 	}
@@ -73,6 +78,12 @@ func (s *writeSlots) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
+}
+
+func (s *writeSlots) noteRead(took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.distance = min(cmp.Or(s.distance, took), took)
 }
 
 func (s *writeSlots) measure(sent time.Time) {

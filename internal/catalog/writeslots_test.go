@@ -21,12 +21,17 @@ func TestWriteSlots(t *testing.T) {
 		"one stall":        {[]time.Duration{ms, 2 * time.Second}, 3, 0},
 		"quick again":      {[]time.Duration{time.Second, time.Second, ms}, 3, 0},
 		"one writer":       {[]time.Duration{300 * ms, 300 * ms}, 1, 0},
+		"distant store":    {[]time.Duration{100 * ms, 100 * ms}, 3, 0},
 		"slow store":       {[]time.Duration{100 * ms, 100 * ms}, 3, minSlot},
 		"much slower disk": {[]time.Duration{300 * ms, 300 * ms}, 3, maxSlot},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var s writeSlots
+				s.noteRead(90 * ms)
+				if name != "distant store" {
+					s.noteRead(ms)
+				}
 				write := func(takes time.Duration) (sent time.Time) {
 					_ = s.do(t.Context(), func() error {
 						sent = time.Now()
@@ -59,11 +64,15 @@ func TestWriteSlots(t *testing.T) {
 	}
 }
 
-func TestWriteThatEndsBeforeItsSlotIsNotSent(t *testing.T) {
+func TestWritesThatCannotWaitForASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := writeSlots{running: 1, took: [2]time.Duration{time.Second, time.Second}}
-		ctx, cancel := context.WithTimeout(t.Context(), maxSlot/2)
+		write := func() error { return atoll.ErrInvalid }
+		short, cancel := context.WithTimeout(t.Context(), maxSlot/2)
 		defer cancel()
-		wantErr(t, s.do(ctx, func() error { return atoll.ErrInvalid }), atoll.ErrTimeout)
+		wantErr(t, s.do(short, write), atoll.ErrInvalid)
+		abandoned, abandon := context.WithCancel(t.Context())
+		time.AfterFunc(maxSlot/2, abandon)
+		wantErr(t, s.do(abandoned, write), atoll.ErrTimeout)
 	})
 }

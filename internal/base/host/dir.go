@@ -366,9 +366,12 @@ func (d *Dir) Space() (total, free int64, err error) {
 // WholeFlush reports whether syncing one file flushes the write cache of the
 // whole disk, so that a sync also covers those writes to other files for which
 // File.InPlace is true. That is so for ext4 and xfs.
-func (d *Dir) WholeFlush() bool {
+func (d *Dir) WholeFlush() bool { return OverwritesInPlace(d.path) }
+
+// OverwritesInPlace reports whether a path lies on ext4 or XFS, where a write to blocks that a file has needs no commit of the journal.
+func OverwritesInPlace(path string) bool {
 	var st unix.Statfs_t
-	if err := unix.Statfs(d.path, &st); err != nil {
+	if err := unix.Statfs(path, &st); err != nil {
 		return false
 	}
 	return st.Type == unix.EXT4_SUPER_MAGIC || st.Type == unix.XFS_SUPER_MAGIC

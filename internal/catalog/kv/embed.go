@@ -157,7 +157,11 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 		host.CloseLocked(s.lock)
 		return nil, fmt.Errorf("start etcd member %s in %s: %w", opts.Name, opts.Dir, explainFailedStart(opts.Dir, err))
 	}
-	prewrite := func() { _ = prewriteLog(logDir(opts.Dir)) } // A failure costs only speed.
+	prewrite := func() {
+		if host.OverwritesInPlace(opts.Dir) {
+			_ = prewriteLog(logDir(opts.Dir)) // A failure costs only speed.
+		}
+	}
 	s.e.Server.GoAttach(func() { commitDatabase(s.e.Server.KV(), prewrite, s.e.Server.StoppingNotify()) })
 	if err := s.awaitReady(ctx, opts); err != nil {
 		s.quiet.Store(true)

@@ -171,11 +171,14 @@ func (e *Etcd) Get(ctx context.Context, key string) (KeyValue, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	c, at, _ := e.client()
+	// A session waits longer for this answer, but stays valid only at a member that is quicker.
+	late := time.AfterFunc(atoll.RenewTimeout, func() { e.move(at, (at+1)%len(e.clients), true) })
 	resp, err := c.Get(ctx, key)
-	if err != nil {
+	if inTime := late.Stop(); err != nil {
 		return KeyValue{}, fmt.Errorf("get key %s: %w", key, e.judge(at, err))
+	} else if inTime {
+		e.serve(at)
 	}
-	e.serve(at)
 	if len(resp.Kvs) == 0 {
 		return KeyValue{}, fmt.Errorf("get key %s: %w", key, atoll.ErrNotExist)
 	}

@@ -17,7 +17,7 @@ type etcdMember struct {
 
 // commitPause is the pause between two commits of the database, as kv.commitDatabase chooses it.
 func (e *etcdMember) commitPause() time.Duration {
-	return min(max(100*time.Millisecond, 9*e.lastCommit), 3*time.Second)
+	return min(max(100*time.Millisecond, 9*e.lastCommit), 8*time.Second)
 }
 
 // appendToLog returns a channel that is closed once the machine's member has a new entry on its disk.
