@@ -55,6 +55,8 @@ func beginUnmount(t *testing.T, dir string) <-chan error {
 	return result
 }
 
+// Plain sync(2) is left out. No namespace confines it, so it would wait for every file system of the machine, including
+// the mounts that other tests have paused or crashed. It reaches a mount by the same request as syncfs(2).
 func TestSuccessMeansDurable(t *testing.T) {
 	needLoopDevices(t)
 	calls := map[string]func(*testing.T, *Mount){
