@@ -89,7 +89,7 @@ mc cp -q tree/small store/backups/by-mc
 for name in disk files shop; do atoll snapshot $name@gold && atoll protect $name@gold --until 30d; done
 atoll snapshot disk@unlocked
 atoll snapshot backups@early
-atoll config set max-lock 90d
+atoll config set max-lock 90d --yes
 `
 
 // deleteObjects is what both scripts do with their key.

@@ -84,6 +84,7 @@ func recordRelease(t *testing.T, r release, program string) {
 	s.atoll("snapshot", index.Locked)
 	s.atoll("protect", index.Locked, "--until", "99y")
 	s.Volumes[index.Locked] = s.Volumes["locked"]
+	s.atoll("config", "set", "max-lock", "876000h") // With a locked bucket, this would ask.
 	index.Objects = fillLockedBucket(t, s.buckets.client(s.buckets.Full))
 	index.Compressed = s.fillCompressed()
 	index.Encrypted = s.fillEncrypted()
@@ -92,7 +93,6 @@ func recordRelease(t *testing.T, r release, program string) {
 	provider := startProvider(t, fmt.Sprintf("http://127.75.0.%d:7499", r.level)) // Each archive needs an address of its own.
 	index.SignOn = s.fillSignOn(provider)
 	s.atoll("config", "set", "webhook", provider.issuer+"/hook")
-	s.atoll("config", "set", "max-lock", "876000h")
 	index.Settings = []string{provider.issuer, "876000h"}
 	index.Remotes = s.fillRemotes(index)
 

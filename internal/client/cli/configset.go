@@ -22,7 +22,7 @@ func (a *App) configVerbs() []*cobra.Command {
 			return nil
 		})
 	}
-	return []*cobra.Command{{
+	return []*cobra.Command{addYes(&cobra.Command{
 		Use:   "set SETTING VALUE",
 		Short: "Change a setting at all servers, without a restart",
 		Long: `Change replica-timeout, repair-after, repair-rate or log-level at all servers.
@@ -54,7 +54,7 @@ webhook is a URL that gets each problem when it begins and ends. With the value
 			}
 			return set(cmd, args[0], args[1], "is "+args[1]+" at all servers")
 		},
-	}, {
+	}, "do not ask before max-lock shortens future locks"), {
 		Use:     "unset SETTING",
 		Aliases: []string{"rm"},
 		Short:   "Let each server use its own value of a setting again",

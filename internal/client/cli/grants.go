@@ -84,13 +84,3 @@ func (a *App) setGrant(ctx context.Context, c *api.Client, r *atollv1.SetGrantRe
 		}
 	})
 }
-
-// hintGrants names the users who have access to a medium by a grant.
-func (a *App) hintGrants(ctx context.Context, c *api.Client, path string) {
-	list, _ := c.Names.ListGrants(ctx, &atollv1.ListGrantsRequest{Path: path}) // A failure costs only the hint.
-	for _, g := range list.GetGrants() {
-		if !g.Trashed {
-			a.Hint("%s can %s it again; \"atoll grant %s %[1]s none\" withdraws that", g.User, g.Access, g.Path)
-		}
-	}
-}

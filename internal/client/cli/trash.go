@@ -203,17 +203,14 @@ func (a *App) trashRestore() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func() {
-					fmt.Fprintf(a.Out, "restored %s\n", r.Path)
-					a.hintGrants(ctx, c, r.Path)
-				})
+				return a.Show(r, func() { fmt.Fprintf(a.Out, "restored %s\n", r.Path) })
 			})
 		},
 	}
 	cmd.Flags().StringVar(&as, "as", "", "restore under this name")
 	cmd.Flags().StringVar(&as, "image", "", "same as --as (rbd's spelling)")
 	_ = cmd.Flags().MarkHidden("image") // fails only for a flag that is not there
-	return cmd
+	return addYes(cmd, "do not ask before grants and access keys work again")
 }
 
 func (a *App) trashRemove() *cobra.Command {

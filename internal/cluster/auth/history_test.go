@@ -182,7 +182,7 @@ func (h *history) change() string {
 			h.addUser(u)
 			return "add " + u.name
 		case o.trashed:
-			ok(h.root.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: o.path()}))
+			ok(h.root.Trash.RestoreTrash(api.Confirmed(ctx), &atollv1.RestoreTrashRequest{Path: o.path()}))
 			o.trashed = false
 			return "restore " + o.path()
 		case u.admin:

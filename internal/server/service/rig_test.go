@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -83,6 +84,18 @@ func (r *rig) addUsers(names ...string) {
 	r.Helper()
 	for _, name := range names {
 		r.Must(r.Users.CreateUser(r.Context(), &atollv1.CreateUserRequest{Name: name}))
+	}
+}
+
+// wantLoss checks what the confirmation of a request would name. Without items, it must need none.
+func (r *rig) wantLoss(request any, items ...string) {
+	r.Helper()
+	var got []string
+	if loss := r.Must(r.Gate.LossOf(r.Context(), request)); loss != nil {
+		got = loss.Items
+	}
+	if !slices.Equal(got, items) {
+		r.Errorf("%v asks about %q, want %q", request, got, items)
 	}
 }
 

@@ -50,7 +50,7 @@ type rpc struct {
 
 // allRPCs has a row for each procedure. Authorize, LossOf and route.AtPrimary go by it; a call
 // without a row is refused, also to root.
-func allRPCs(f *finder, volumes *volumeService, versions *versionService, remotes *remoteService, buckets *s3Service) []rpc {
+func allRPCs(f *finder, cluster *clusterService, trash *trashService, volumes *volumeService, versions *versionService, remotes *remoteService, buckets *s3Service) []rpc {
 	return []rpc{
 		{procedure: rpcs.ClusterServiceGetStatusProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
 		{procedure: rpcs.ClusterServiceListNodesProcedure, locks: harmless, destroys: nothing, who: users, viewers: true},
@@ -64,7 +64,7 @@ func allRPCs(f *finder, volumes *volumeService, versions *versionService, remote
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, locks: atServer, destroys: nothing, who: admins},
 		{procedure: rpcs.ClusterServiceListReplacementWarningsProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.ClusterServiceGetConfigProcedure, locks: harmless, destroys: nothing, who: admins},
-		{procedure: rpcs.ClusterServiceSetConfigProcedure, locks: atServer, destroys: nothing, who: admins},
+		{procedure: rpcs.ClusterServiceSetConfigProcedure, locks: atServer, destroys: loses(cluster.capLoss), who: admins},
 		{procedure: rpcs.ClusterServiceCreateTokenProcedure, locks: atServer, destroys: nothing, who: admins},
 		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, locks: harmless, destroys: nothing, who: admins},
 		{procedure: rpcs.ClusterServiceResumeDeletionProcedure, locks: harmless, destroys: asStated, who: admins},
@@ -143,7 +143,7 @@ func allRPCs(f *finder, volumes *volumeService, versions *versionService, remote
 
 		{procedure: rpcs.TrashServiceMoveToTrashProcedure, locks: harmless, destroys: asStated, who: owner, medium: "name", primary: f.findMedium},
 		{procedure: rpcs.TrashServiceListTrashProcedure, locks: harmless, destroys: nothing, who: users},
-		{procedure: rpcs.TrashServiceRestoreTrashProcedure, locks: harmless, destroys: nothing, who: users, medium: "path", rule: rule(rights.restoreTrash), primary: find(f.findToRestore)},
+		{procedure: rpcs.TrashServiceRestoreTrashProcedure, locks: harmless, destroys: loses(trash.returningAccess), who: users, medium: "path", rule: rule(rights.restoreTrash), primary: find(f.findToRestore)},
 		{procedure: rpcs.TrashServicePurgeTrashProcedure, locks: refused, destroys: asStated, who: users, rule: rule(rights.purgeTrash)},
 
 		{procedure: rpcs.UserServiceCreateUserProcedure, locks: harmless, destroys: nothing, who: admins},
@@ -321,7 +321,7 @@ func (t rpcTable) of(request any) (*rpc, error) {
 }
 
 // lossFunc returns what a request would destroy, now or through a background job, or nil. It is the column "destroys"
-// of the table in rpcs.go. A call with a loss needs a confirmation.
+// of the table in rpcs.go. Access that a restore would give back counts too. A call with a loss needs a confirmation.
 type lossFunc func(ctx context.Context, request any) (*api.Loss, error)
 
 // nothing is for a call that deletes no version, copy or contents, shortens no lock, and changes no medium under a

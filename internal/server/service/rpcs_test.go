@@ -22,7 +22,7 @@ import (
 )
 
 // rowsOnly returns the table's rows. Their functions must not be called.
-func rowsOnly() []rpc { return allRPCs(nil, nil, nil, nil, nil) }
+func rowsOnly() []rpc { return allRPCs(nil, nil, nil, nil, nil, nil, nil) }
 
 // Every procedure has exactly one row, which fits its request.
 func TestEveryRPCHasARow(t *testing.T) {

@@ -115,7 +115,7 @@ func New(o Options) *API {
 	}
 	buckets := &s3Service{cat: o.Catalog, calls: calls, keys: o.Keys, buckets: o.Buckets}
 	demo := &demoService{disks: o.Disks}
-	maps.Copy(table, newRPCTable(allRPCs(lookup, volumes, versions, remotes, buckets)))
+	maps.Copy(table, newRPCTable(allRPCs(lookup, cluster, trash, volumes, versions, remotes, buckets)))
 	all := api.Services{
 		Cluster: cluster, Members: members, Hosts: hosts, Volumes: volumes, Versions: versions, Names: names, Trash: trash, Users: users,
 		Tasks: tasks, Remotes: remotes, Insight: insight, Keys: encryption, S3: buckets, Demo: demo,

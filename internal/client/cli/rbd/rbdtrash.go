@@ -111,7 +111,7 @@ func (r *rbdCall) trashRestore() error {
 			dir, _, _ := cutLast(e.Path)
 			req.NewPath = rbdPath(dir, as)
 		}
-		_, err := c.Trash.RestoreTrash(ctx, req)
+		_, err := c.Trash.RestoreTrash(api.Confirmed(ctx), req)
 		return fail("restore error", err)
 	})
 }

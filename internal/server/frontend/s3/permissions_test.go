@@ -82,7 +82,7 @@ func trialsOn(ctx context.Context, c *api.Client, name, spare string) []trial {
 			if err != nil {
 				return err
 			}
-			return errorOf(c.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Id: entry.Id}))
+			return errorOf(c.Trash.RestoreTrash(api.Confirmed(ctx), &atollv1.RestoreTrashRequest{Id: entry.Id}))
 		}},
 	}
 }

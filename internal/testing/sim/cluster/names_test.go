@@ -81,7 +81,11 @@ func (n *reusedName) rename() error {
 	if _, err := call(w, w.api().Trash.MoveToTrash, &atollv1.MoveToTrashRequest{Name: n.name}); err != nil {
 		return err
 	}
-	return errorOf(call(w, w.api().Trash.RestoreTrash, &atollv1.RestoreTrashRequest{Id: n.bucket.String(), NewPath: n.renamed}))
+	restore := &atollv1.RestoreTrashRequest{Id: n.bucket.String(), NewPath: n.renamed}
+	if _, err := call(w, w.api().Trash.RestoreTrash, restore); err == nil {
+		w.failf("the grant and the key of %s have returned without a confirmation", n.renamed)
+	}
+	return errorOf(call(w, confirmed(w.api().Trash.RestoreTrash), restore))
 }
 
 // checkRights reads the catalog itself, because a server's lists may lag behind it.

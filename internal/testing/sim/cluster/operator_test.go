@@ -238,7 +238,7 @@ func trash(w *world, m *medium) error {
 	}
 	w.forget(m)
 	w.afterFaults("restore "+m.name+" from the trash", func() error {
-		err := unlessAbsent(call(w, w.api().Trash.RestoreTrash, &atollv1.RestoreTrashRequest{Path: m.name}))
+		err := unlessAbsent(call(w, confirmed(w.api().Trash.RestoreTrash), &atollv1.RestoreTrashRequest{Path: m.name}))
 		if err == nil {
 			_, err = ask(w, w.api().Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: m.name})
 		}

@@ -76,7 +76,7 @@ func (w *world) recoverMediaInDoubt() error {
 			continue
 		}
 		if id := restoreAdvice.FindStringSubmatch(p.Fix); id != nil {
-			err = errors.Join(err, errorOf(call(w, w.api().Trash.RestoreTrash, &atollv1.RestoreTrashRequest{Id: id[1]})))
+			err = errors.Join(err, errorOf(call(w, confirmed(w.api().Trash.RestoreTrash), &atollv1.RestoreTrashRequest{Id: id[1]})))
 		}
 		if name := recoverAdvice.FindStringSubmatch(p.Fix); name != nil {
 			err = errors.Join(err, errorOf(call(w, w.api().Volumes.RecoverVolume, &atollv1.RecoverVolumeRequest{Name: name[1]})))
