@@ -79,6 +79,7 @@ type Node struct {
 	ballast *ballast
 	turns   turns
 	queue   queue
+	reads   readQueue
 
 	creations *group[*creation]
 	footers   *group[*footerWrite]

@@ -35,10 +35,11 @@ func (n *Node) ReadSums(ctx context.Context, id atoll.SegmentID, block atoll.Blo
 	if !qos.Paced(ctx) && !qos.Deferrable(ctx) {
 		defer func(begun time.Time) { n.felt(qos.OfNodeRead, len(dst), time.Since(begun)) }(time.Now())
 	}
-	if err := n.begin(ctx); err != nil {
+	began, err := n.beginRead(ctx)
+	if err != nil {
 		return fmt.Errorf("read segment %v: %w", id, err)
 	}
-	defer n.calls.end()
+	defer n.endRead(began)
 	s, err := n.acquire(id)
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
@@ -300,10 +301,11 @@ func (n *Node) Fetch(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, 
 	if !n.opts.Background.Admit(ctx) {
 		return nil, fmt.Errorf("fetch segment %v: %w", id, errDeferred)
 	}
-	if err := n.begin(ctx); err != nil {
+	began, err := n.beginRead(ctx)
+	if err != nil {
 		return nil, fmt.Errorf("fetch segment %v: %w", id, err)
 	}
-	defer n.calls.end()
+	defer n.endRead(began)
 	s, err := n.acquire(id)
 	if err != nil {
 		return nil, fmt.Errorf("fetch: %w", err)
@@ -370,10 +372,11 @@ const (
 
 // Index implements wire.Node.
 func (n *Node) Index(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, max int) (*host.Buffer, error) {
-	if err := n.begin(ctx); err != nil {
+	began, err := n.beginRead(ctx)
+	if err != nil {
 		return nil, fmt.Errorf("index of segment %v: %w", id, err)
 	}
-	defer n.calls.end()
+	defer n.endRead(began)
 	s, err := n.acquire(id)
 	if err != nil {
 		return nil, fmt.Errorf("index: %w", err)
