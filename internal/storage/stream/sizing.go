@@ -64,6 +64,11 @@ const (
 	// firstBlocks is the least size of a lane's first segment (256 KiB); each further one has
 	// twice what the one before held and what waits, up to the size of the policy.
 	firstBlocks = 64
+	// firstSpread is by how much the first segments of media differ.
+	firstSpread = 12
+	// Up to smallBlocks, a segment has smallGrowth times what the one before held, because a roll costs a slow disk
+	// as much as ten small writes.
+	smallBlocks, smallGrowth = 256, 8
 	// markBlocks is the size of a hot segment in the last reserve. It is for discards, and
 	// any other entry may use what they leave.
 	markBlocks = 32
@@ -94,7 +99,7 @@ func (c *writerCore) demand() demand {
 	} else if c.tail > 0 {
 		d.entry = c.entry(c.tail - 1).blocks
 	}
-	d.wanted = max(2*(d.wanted+atoll.BlockNo(c.waitBlocks)), firstBlocks)
+	d.wanted = max(2*(d.wanted+atoll.BlockNo(c.waitBlocks)), min(smallGrowth*d.wanted, smallBlocks), firstBlocks)
 	return d
 }
 
@@ -105,7 +110,7 @@ func (c *writerCore) asksAhead() bool {
 	if s.size >= c.cfg.segment {
 		return s.end >= s.size/4
 	}
-	return s.size >= 2*firstBlocks && s.end >= s.size-s.size/4
+	return s.size >= firstBlocks+firstSpread && s.end >= s.size-s.size/4
 }
 
 // segmentSize returns the size of a segment on nodes of which the fullest has space s,
@@ -152,7 +157,7 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	if !o.Grow {
 		d.wanted = maxSize
 	} else if d.wanted == firstBlocks { // Media that begin together, as after a failover, must not fill their segments together.
-		d.wanted += atoll.BlockNo(o.Medium % firstBlocks)
+		d.wanted += atoll.BlockNo(o.Medium % firstSpread)
 	}
 	space := o.Nodes.minSpace(set.Nodes)
 	if class != Ordinary {
