@@ -188,7 +188,7 @@ func (c *controller) deleteMedium(ctx context.Context, medium *atollv1.Entry) er
 		return err
 	}
 	if trashed.Id != medium.Id {
-		_, err := c.api.Trash.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Id: trashed.Id})
+		_, err := c.api.Trash.RestoreTrash(api.Confirmed(ctx), &atollv1.RestoreTrashRequest{Id: trashed.Id})
 		return errors.Join(errRenamed(medium), err)
 	}
 	return c.purge(ctx, medium.Id)

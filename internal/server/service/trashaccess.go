@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -19,21 +18,11 @@ import (
 // Only its owner and administrators reach a medium in the trash, so a restore that lets others in needs a confirmation.
 // Public access needs none, because it does not return (manage.Records.PrepareName).
 
-// The Kubernetes driver marks its removals with csiSource, and takes one back at once if it has hit a medium that was
-// just renamed. Nobody is there to confirm that, and a refusal would leave the wrong medium to expire.
-const (
-	csiSource     = "csi"
-	csiUndoWithin = time.Minute
-)
-
 // returningAccess has the grants and S3 access keys that would reach a medium after its restore from the trash.
 func (svc *trashService) returningAccess(ctx context.Context, q *atollv1.RestoreTrashRequest) (*api.Loss, error) {
 	m, err := manage.FindTrashed(ctx, svc.cat, q.Id, q.Path, "")
 	if err != nil {
 		return nil, err
-	}
-	if m.Trash != nil && m.Trash.Source == csiSource && svc.cat.Clock().Now().Sub(m.Trash.Removed) < csiUndoWithin {
-		return nil, nil
 	}
 	m.Name, m.State = cmp.Or(q.NewPath, m.Name), catalog.MediumLive
 	users, err := svc.cat.Users(ctx)

@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -40,11 +39,5 @@ func TestRestoreFromTrashAsksForAccess(t *testing.T) {
 		r.wantLoss(restore("photos", "unserved/photos"), granted)
 		grant("photos", accessNone)
 		r.wantLoss(restore("photos", "renamed"), byKey)
-
-		r.create("shared/claim", catalog.KindVolume, "alice")
-		r.Must(r.Trash.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "shared/claim", Source: csiSource}))
-		r.wantLoss(restore("shared/claim", ""))
-		time.Sleep(2 * csiUndoWithin)
-		r.wantLoss(restore("shared/claim", ""), `user "bob" may read, by the grant for the directory "shared"`)
 	})
 }
