@@ -24,6 +24,9 @@ type overloadLoad struct {
 	cache    string
 	period   time.Duration // Each medium gets one write in this time.
 	troubles []trouble
+
+	// warmWrites take a medium past its first segments, which last for only a few writes.
+	warmWrites int
 }
 
 func (l overloadLoad) kindOf(medium int) string {
@@ -58,7 +61,7 @@ func overloadLoads() []overloadLoad {
 		{name: "no spares", model: slowFlushes, args: []string{"--spare", "0"}, media: 100, period: time.Second, troubles: outages},
 		{name: "SSDs", model: rig.SSD(), args: []string{"--memory", "4G"}, media: 1000, mixed: true, period: time.Second,
 			troubles: append(slices.Clone(outages), trouble{"starved", false, (*overloadRow).starve})},
-		{name: "excess", model: rig.HardDisk(), media: 300, cache: "writethrough", period: 6 * time.Second, troubles: []trouble{
+		{name: "excess", model: rig.HardDisk(), media: 300, cache: "writethrough", warmWrites: 200, period: 6 * time.Second, troubles: []trouble{
 			{"twice", true, func(r *overloadRow, ctx context.Context) error { return r.exceed(ctx, 2) }},
 			{"fivefold", true, func(r *overloadRow, ctx context.Context) error { return r.exceed(ctx, 5) }},
 		}},
@@ -139,9 +142,25 @@ func (r *overloadRow) add(what, unit string, g goal, value float64) {
 	r.table.add(r.name+": "+what, unit, g, value)
 }
 
+// warmUp gives each medium the load's warmWrites, once.
+func (r *overloadRow) warmUp(ctx context.Context) error {
+	want := r.load.warmWrites / int(r.scale)
+	if r.load.warmWrites = 0; want == 0 {
+		return nil
+	}
+	writers := startWriters(ctx, r.store, r.load.media, 0, time.Millisecond)
+	defer writers.stop()
+	return untilOK(ctx, pacedLimit, func(context.Context) error {
+		if have := slices.Min(writers.progress().writes); have < want {
+			return fmt.Errorf("a medium has had %d of %d writes to warm up", have, want)
+		}
+		return nil
+	})
+}
+
 func (r *overloadRow) measure(ctx context.Context, t trouble) error {
 	r.cluster.SetFast(true)
-	if err := r.store.awaitHealthy(ctx); err != nil {
+	if err := errors.Join(r.store.awaitHealthy(ctx), r.warmUp(ctx)); err != nil {
 		return err
 	}
 	begun := time.Now()
