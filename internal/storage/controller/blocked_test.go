@@ -46,3 +46,14 @@ func TestMoveYieldsToLostMember(t *testing.T) {
 		}
 	}
 }
+
+func TestShortSetWaitsWhileAServerSeemsDead(t *testing.T) {
+	st := cluster(3)
+	st.Copysets[1] = catalog.Copyset{ID: 1, Nodes: []atoll.NodeID{1, 2}}
+	for _, dead := range []bool{true, false} {
+		st.Processes = map[atoll.UUID]catalog.Process{{3}: {Challenged: dead}}
+		if starts := planRepair(st, time.Now(), 0).Start; (len(starts) == 0) != dead {
+			t.Errorf("a server seems dead: %v; the plan starts %+v", dead, starts)
+		}
+	}
+}

@@ -290,7 +290,7 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 		}
 		out = append(out, want{set, id, why, left - need})
 	}
-	if len(out) == 0 && len(set.Moves) == 0 && tooSmall(set, r.copies, r.sizes) && left == len(set.Nodes) {
+	if len(out) == 0 && len(set.Moves) == 0 && tooSmall(set, r.copies, r.sizes) && left == len(set.Nodes) && !serverSeemsDead(r.st) {
 		out = append(out, want{set, 0, catalog.MoveShort, left - need})
 	}
 	return out
@@ -445,4 +445,15 @@ func use(n catalog.Node) float64 {
 		return 1
 	}
 	return float64(n.Report.Total-n.Report.Free-n.Report.Stray) / float64(n.Report.Total)
+}
+
+// serverSeemsDead reports whether some server has a lease, but has not answered a challenge. Writers then make small sets
+// without its nodes. To add one of those to such a set would only have them make another, and roll their segments again.
+func serverSeemsDead(st *catalog.State) bool {
+	for _, p := range st.Processes {
+		if p.Challenged {
+			return true
+		}
+	}
+	return false
 }
