@@ -64,7 +64,7 @@ func (w *pacedWriters) writeThrough(ctx context.Context, i int, c mediumClient) 
 		return err
 	}
 	defer hangUp()
-	for {
+	for period := time.Duration(-1); ; {
 		begun := time.Now()
 		writing, cancel := context.WithTimeout(ctx, pacedLimit)
 		err := write(writing)
@@ -75,6 +75,10 @@ func (w *pacedWriters) writeThrough(ctx context.Context, i int, c mediumClient) 
 		w.written[i], w.latencies = time.Now(), append(w.latencies, time.Since(begun))
 		w.writes[i]++
 		pause := w.period - time.Since(begun)
+		if period >= 0 && w.period > period { // The writers spread over the longer period, or they would come in bursts.
+			pause = rand.N(w.period)
+		}
+		period = w.period
 		w.mu.Unlock()
 		if err := retry.Sleep(ctx, pause); err != nil {
 			return err

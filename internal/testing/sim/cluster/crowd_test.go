@@ -73,7 +73,7 @@ func (c *crowd) write(running context.Context, s *steadyWriter) error {
 		}
 	}()
 	return s.connect(s.at, s.name, func(conn connection) error {
-		for {
+		for period := c.period; ; {
 			began, value := time.Now(), 14*w.nextID()+8 // Such a value has 4 KiB in a database too.
 			ctx, cancel := context.WithTimeout(connected, requestLimit)
 			err := conn.write(ctx, s.key, 1, value)
@@ -85,7 +85,11 @@ func (c *crowd) write(running context.Context, s *steadyWriter) error {
 			if c.latencies = append(c.latencies, time.Since(began)); len(c.latencies)%8 == 0 {
 				w.now() // Events pace the garbage collector.
 			}
-			if retry.Sleep(running, c.period-time.Since(began)) != nil || running.Err() != nil {
+			pause := c.period - time.Since(began)
+			if c.period > period { // The writers spread over the longer period, or they would come in bursts.
+				pause = time.Duration(w.rng.Int64N(int64(c.period)))
+			}
+			if period = c.period; retry.Sleep(running, pause) != nil || running.Err() != nil {
 				return nil
 			}
 		}
