@@ -45,7 +45,11 @@ func testDeletedSegmentFilesAreRepaired(t *testing.T) {
 
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
-	whole := func() bool { return len(files(1)) == len(files(0)) && len(files(2)) == len(files(0)) }
+	needed := slices.DeleteFunc(files(0), func(name string) bool { // Nobody repairs a segment that was prepared and never used.
+		info, err := os.Stat(name)
+		return err == nil && info.Size() < 16<<10
+	})
+	whole := func() bool { return len(needed) > 0 && len(files(1)) == len(needed) && len(files(2)) == len(needed) }
 	if !listsProblem(s, "node-incomplete") && !whole() {
 		t.Errorf("two of three replicas are missing, and status says %+v", s.monitor.Health())
 	}

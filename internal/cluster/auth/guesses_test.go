@@ -13,6 +13,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 const rightPassword = "right"
@@ -26,7 +27,7 @@ func timedLogin(ctx context.Context, l *Service, name, address, password string)
 
 func TestGuessesGetSlower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := New(nil, nil)
+		l := New(new(catalog.Catalog), nil)
 		want := func(name, address, password string, wait time.Duration) {
 			t.Helper()
 			took, err := timedLogin(t.Context(), l, name, address, password)
@@ -77,7 +78,7 @@ func TestParallelGuessesQueueUp(t *testing.T) {
 
 func TestUsersAreNotLockedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := New(nil, nil)
+		l := New(new(catalog.Catalog), nil)
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -111,7 +112,7 @@ func TestUsersAreNotLockedOut(t *testing.T) {
 }
 
 func TestGuessersAreBounded(t *testing.T) {
-	l := New(nil, nil)
+	l := New(new(catalog.Catalog), nil)
 	_, _ = timedLogin(t.Context(), l, "alice", "192.0.2.1:1", "guess")
 	for i := range maxGuessers + 10 {
 		_ = l.refuse(t.Context(), &l.unknownNames, fmt.Sprint(i), "guess")

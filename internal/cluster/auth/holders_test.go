@@ -69,7 +69,7 @@ func (f *fakeRecords) remove(name string, report bool) {
 }
 
 func newReviewed(users ...catalog.User) (*Service, *fakeRecords) {
-	s, cat := New(nil, nil), &fakeRecords{users: map[string]catalog.User{}}
+	s, cat := New(new(catalog.Catalog), nil), &fakeRecords{users: map[string]catalog.User{}}
 	for _, u := range users {
 		cat.users[u.Name] = u
 	}

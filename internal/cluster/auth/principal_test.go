@@ -35,7 +35,7 @@ func TestOwnerOrAdministrator(t *testing.T) {
 
 // A key stands for the owner of one volume, and never for an administrator.
 func TestPermitByKey(t *testing.T) {
-	s, secret := New(nil, nil), []byte("secret")
+	s, secret := New(new(catalog.Catalog), nil), []byte("secret")
 	s.users = func(context.Context) ([]catalog.User, error) { return nil, nil }
 	s.Keys.secret.Store(&secret)
 	disk, other := catalog.Medium{ID: 1, Owner: "anna"}, catalog.Medium{ID: 2, Owner: "anna"}
