@@ -139,9 +139,9 @@ func testCompression(t *testing.T, redundancy string, encrypted bool) {
 	s.kill()
 	controller.kill() // It is the primary if it opened the volume for upkeep during a restart of the other server.
 	for _, file := range segmentsOf(t, id, dir, s.dir) {
-		const firstOfLane = 256 << 10 // Only the lane for data gets larger segments here.
+		const secondOfLane = 1 << 20 // Only the lane for data gets larger segments here.
 		info, err := os.Stat(file)
-		if must(t, err); !slices.Contains(older, file) && info.Size() > 2*firstOfLane {
+		if must(t, err); !slices.Contains(older, file) && info.Size() > secondOfLane {
 			must(t, os.Remove(file))
 		}
 	}
