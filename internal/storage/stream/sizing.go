@@ -61,11 +61,11 @@ func refusedClass(err error) Class {
 
 // A node sets aside the whole size of an open segment, so sizes follow what is written.
 const (
-	// firstBlocks is the least size of a lane's first segment (256 KiB); each further one has
+	// firstBlocks is the size of a lane's first segment (256 KiB); each further one has
 	// twice what the one before held and what waits, up to the size of the policy.
 	firstBlocks = 64
-	// firstSpread is by how much the first segments of media differ.
-	firstSpread = 12
+	// A segment that is larger by less than firstMargin fills as soon, so none is prepared ahead of it either.
+	firstMargin = 12
 	// Up to smallBlocks, a segment has smallGrowth times what the one before held, because a roll costs a slow disk
 	// as much as ten small writes.
 	smallBlocks, smallGrowth = 256, 8
@@ -110,7 +110,7 @@ func (c *writerCore) asksAhead() bool {
 	if s.size >= c.cfg.segment {
 		return s.end >= s.size/4
 	}
-	return s.size >= firstBlocks+firstSpread && s.end >= s.size-s.size/4
+	return s.size >= firstBlocks+firstMargin && s.end >= s.size-s.size/4
 }
 
 // segmentSize returns the size of a segment on nodes of which the fullest has space s,
@@ -156,9 +156,9 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	maxSize := atoll.BlockNo(p.Segment)
 	if !o.Grow {
 		d.wanted = maxSize
-	} else if d.wanted == firstBlocks { // Media that begin together, as after a failover, must not fill their segments together.
-		d.wanted += atoll.BlockNo(o.Medium % firstSpread)
 	}
+
+	// A segment in a reserve is sized as if its nodes had no free space besides.
 	space := o.Nodes.minSpace(set.Nodes)
 	if class != Ordinary {
 		space.Free = min(space.Free, 0)
